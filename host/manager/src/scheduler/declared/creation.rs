@@ -20,6 +20,7 @@ use crate::contract::error::ApiError;
 use crate::queues::QueueState;
 use crate::queues::declared::DeclaredQueue;
 use crate::scheduler::definitions::queues::{check_queue, new_definition, reserved};
+use crate::scheduler::exchanges::with_manifest_bindings;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{queue_row, row};
 use crate::scheduler::staged::Staged;
@@ -51,7 +52,8 @@ impl Manager {
             }
             next = self.next_creation(&batch);
         }
-        with_batch(Staged::nothing(), batch).finally(|_, _, _| Ok(()))
+        let staged = with_manifest_bindings(&self.cx, Staged::nothing());
+        with_batch(staged, batch).finally(|_, _, _| Ok(()))
     }
 
     /// Adds new queues from a definitions file to the pending write `staged`, as if an AMQP client

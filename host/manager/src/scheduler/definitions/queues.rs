@@ -27,7 +27,7 @@ use crate::scheduler::declared;
 use crate::scheduler::declared::conflicts::{
     attribute_faults, lifetime_fault, limit_faults, restore_declared_defaults,
 };
-use crate::scheduler::exchanges::with_unbound;
+use crate::scheduler::exchanges::{with_manifest_bindings, with_unbound};
 use crate::scheduler::homes::holds::home_fault;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{delete_row, queue_row, row};
@@ -80,7 +80,7 @@ impl Manager {
             next = self.next_new_queue(&answers);
         }
         let staged = self.stage_definitions(Vec::new(), new, now);
-        staged.finally(|manager, made, now| {
+        with_manifest_bindings(&self.cx, staged).finally(|manager, made, now| {
             for (name, answer) in answers {
                 let _ = answer.send(made.clone().and_then(|()| {
                     manager.cx.announce("queue", name.as_str(), now);

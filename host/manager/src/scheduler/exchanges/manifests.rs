@@ -7,7 +7,7 @@
 use std::ops::Bound;
 
 use oncue_core::alarm::Alarm;
-use oncue_core::exchange::{Binding, Creator, ExchangeTable, Plan};
+use oncue_core::exchange::{Binding, Creator, Destination, ExchangeTable, Plan};
 use oncue_core::names::PluginName;
 use oncue_core::time::Timestamp;
 
@@ -72,6 +72,28 @@ pub(super) fn subscribe_waiting(cx: &Context, plan: &mut Plan<'_>, except: Optio
             }
         }
     }
+}
+
+/// Adds to `plan` the bindings that plugin manifests list for the queues that are being created.
+/// Returns whether any manifest lists such a binding.
+pub(super) fn subscribe_new_queues(cx: &Context, plan: &mut Plan<'_>) -> bool {
+    let mut is_listed = false;
+    for update in cx.catalog.plugins.values() {
+        for binding in routing_of(update).into_iter().flat_map(|it| &it.bindings) {
+            // A new queue has its shared state before it enters the catalog.
+            if let Destination::Queue(name) = &binding.destination
+                && cx.catalog.queues.get(name).is_none()
+                && let Some(queue) = cx.shared.queue_state(name)
+            {
+                is_listed = true;
+                // A client needs a grant on the exchange to bind a queue that can fail publishes.
+                if (queue.declaration()).is_none_or(|it| !it.arguments.rejects_publishes()) {
+                    subscribe(&cx.shared, plan, &update.name, binding);
+                }
+            }
+        }
+    }
+    is_listed
 }
 
 /// Updates the `binding-missing` alarm of every plugin whose manifest lists exchanges or bindings.

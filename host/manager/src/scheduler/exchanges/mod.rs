@@ -7,7 +7,7 @@ mod rows;
 use oncue_core::exchange::{Destination, Plan};
 use oncue_core::names::{PluginName, QueueName};
 
-use self::manifests::{check_all_subscriptions, subscribe_waiting};
+use self::manifests::{check_all_subscriptions, subscribe_new_queues, subscribe_waiting};
 pub(super) use self::manifests::{check_subscriptions, with_manifest_routing};
 pub(super) use self::rows::recover_exchanges;
 use super::context::Context;
@@ -55,11 +55,23 @@ pub(super) fn with_unbound(cx: &Context, staged: Staged<()>, queues: &[QueueName
 /// Adds the exchange and binding changes in `plan` to the pending write `staged`. They take effect
 /// once the write is durable.
 ///
-/// If plugin manifests list bindings for an exchange that `plan` defines, the same write creates
-/// those bindings.
+/// If plugin manifests list bindings for an exchange that `plan` defines, or for a queue that is
+/// being created, the same write creates those bindings.
 pub(super) fn with_plan(cx: &Context, staged: Staged<()>, mut plan: Plan<'_>) -> Staged<()> {
     subscribe_waiting(cx, &mut plan, None);
-    stage_edits(cx, staged, plan, None)
+    let has_new_queues = subscribe_new_queues(cx, &mut plan);
+    let staged = stage_edits(cx, staged, plan, None);
+    match has_new_queues {
+        // A binding that is still missing now has a different cause.
+        true => staged.after(|manager, now| check_all_subscriptions(&mut manager.cx, None, now)),
+        false => staged,
+    }
+}
+
+/// Adds to `staged` the bindings that plugin manifests list for the queues that are being created.
+pub(super) fn with_manifest_bindings(cx: &Context, staged: Staged<()>) -> Staged<()> {
+    let table = cx.shared.exchanges.read();
+    with_plan(cx, staged, Plan::new(&table))
 }
 
 fn stage_edits(

@@ -70,7 +70,7 @@ pub(crate) fn declare_exclusive(rig: &mut Rig, queue: &str) -> Connection {
     owner
 }
 
-fn delete(rig: &mut Rig, queue: &str, only_if: DeleteIf) -> Result<u64, Code> {
+pub(crate) fn delete(rig: &mut Rig, queue: &str, only_if: DeleteIf) -> Result<u64, Code> {
     let (handle, queue, by) = (rig.handle.clone(), name(queue), Connection::default());
     let deleted = rig.ask(async move { handle.declared().delete(&queue, only_if, &by).await });
     deleted.map_err(|error| error.code)

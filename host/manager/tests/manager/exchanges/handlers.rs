@@ -1,13 +1,16 @@
 //! Handlers publish, and manifests subscribe.
 
+use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::definition::Pattern;
 use oncue_core::exchange::{ExchangeDefinition, ExchangeKind};
 use oncue_core::outcome::CallEnd;
+use oncue_manager::contract::declared::DeleteIf;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::routing::RoutingChange;
 use oncue_manager::contract::status::HostEvent;
 
 use super::{binding, change, declare, exchange, keys, message, subscribe};
+use crate::declared;
 use crate::rig::Rig;
 use crate::values::{ready, trapped, update};
 
@@ -175,5 +178,36 @@ fn a_headers_binding_matches_the_group_of_a_publish() {
         sent.options.group = Some(group.to_owned());
         sent.options.group_sequence = Some(number);
         assert_eq!(super::publish(rig, sent).unwrap(), copies);
+    }
+}
+
+#[test]
+fn a_recreated_queue_gets_its_manifests_binding_unless_it_rejects_publishes() {
+    let rig = &mut Rig::new();
+    let topic = ExchangeDefinition::new(ExchangeKind::Topic);
+    let plugins = vec![Pattern::new("billing").unwrap()];
+    let define = RoutingChange::Define(exchange("orders"), topic, plugins);
+    assert_eq!(change(rig, define), Ok(true));
+    declared::declare(rig, "in", &[]);
+    let mut plugin = update("billing", ready("billing", "1"), &[], &[("in", &[])]);
+    let routing = &mut plugin.definitions.as_mut().unwrap().routing;
+    routing.bindings.push(binding("orders", "in", "key"));
+    rig.update(plugin).unwrap();
+    for (overflow, bound) in [
+        (Some("drop-head"), "key"),
+        (Some("reject-publish"), ""),
+        (None, "key"),
+    ] {
+        assert_eq!(declared::delete(rig, "in", DeleteIf::default()), Ok(0));
+        if let Some(overflow) = overflow {
+            let arguments = [("x-max-length", Integer(1)), ("x-overflow", Text(overflow))];
+            declared::declare(rig, "in", &arguments);
+        } else {
+            rig.define("in", &[]);
+        }
+        assert_eq!(keys(rig).join(" "), bound);
+        let alarm = rig.alarm("binding-missing");
+        assert_eq!(alarm.is_some(), bound.is_empty());
+        assert!(alarm.is_none_or(|it| !it.detail.contains("unknown-queue")));
     }
 }
