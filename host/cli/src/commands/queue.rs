@@ -187,6 +187,11 @@ fn declared(name: &str, declaration: &DeclarationView) -> Table {
     for (argument, value) in &declaration.arguments {
         table.row(cells![*argument, *value]);
     }
+    let kind = declaration.arguments.get("x-queue-type");
+    if kind.is_none_or(|it| it != "quorum") {
+        let rule = "only with delivery mode 2; default-persistence does not apply";
+        table.row(cells!["amqp-persistence", rule]);
+    }
     table.row(cells!["dead-lettered", declaration.dead_lettered]);
     table.row(cells!["dropped", declaration.dropped]);
     table

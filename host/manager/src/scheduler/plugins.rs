@@ -14,6 +14,7 @@ use super::catalog::{Catalog, bound};
 use super::channels::ChannelTable;
 use super::context::Context;
 use super::declared::conflicts::{adoption_fault, attribute_faults};
+use super::declared::warnings::handler_warnings;
 use super::definitions::processes::stage_process_removal;
 use super::exchanges::{check_subscriptions, with_manifest_routing};
 use super::main_loop::Manager;
@@ -59,6 +60,7 @@ impl Manager {
         }
         warn_of_shared_state(&self.cx.catalog, &update);
         warn_of_consumed_outputs(&self.cx.catalog, &update);
+        warn_of_declarations(&self.cx.catalog, &update);
         let name = update.name.clone();
         let manifest = update.definitions.as_ref();
         self.schedules.stopped.set_manifest(&name, manifest);
@@ -183,6 +185,24 @@ fn warn_of_consumed_outputs(catalog: &Catalog, update: &PluginUpdate) {
         if entry.is_some_and(|entry| entry.definition.origin("trigger") == Origin::Default) {
             // `oncue dev` hides this module's warnings, but does not print this one itself.
             tracing::warn!(target: "oncue_manager::manifest", plugin = %update.name, "{warning}");
+        }
+    }
+}
+
+/// Logs the [`handler_warnings`] of a newly loaded plugin's declared queues.
+fn warn_of_declarations(catalog: &Catalog, update: &PluginUpdate) {
+    let (PluginState::Ready(_), Some(manifest)) = (&update.state, &update.definitions) else {
+        return;
+    };
+    for (queue, _) in &manifest.queues {
+        if let Some(state) = catalog.shared.queue_state(queue)
+            && let Some(declaration) = state.declaration()
+            && let Some(entry) = catalog.queues.get(queue)
+        {
+            for warning in handler_warnings(entry, declaration) {
+                let plugin = &update.name;
+                tracing::warn!(target: "oncue_manager::manifest", %plugin, "{warning}");
+            }
         }
     }
 }

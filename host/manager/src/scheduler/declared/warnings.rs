@@ -2,7 +2,7 @@
 //! client's declaration still applies.
 
 use oncue_core::declared::Declaration;
-use oncue_core::definition::{Origin, Patch, QUEUE_ATTRIBUTES};
+use oncue_core::definition::{Change, Origin, Patch, QUEUE_ATTRIBUTES, TriggerType};
 use oncue_core::queue_table::QueueEntry;
 
 /// Returns warnings about queue attributes that conflict with the options that a client declared
@@ -56,6 +56,50 @@ pub(crate) fn declaration_warnings(entry: &QueueEntry, declaration: &Declaration
             let fix = "as durable, without exclusive, auto-delete or x-expires";
             warn(problem.to_owned(), fix);
         }
+    }
+    warnings.extend(handler_warnings(entry, declaration));
+    warnings
+}
+
+/// Returns warnings about manifest values that a queue's declaration overrides, and about declared
+/// arguments that the queue's handler does not follow.
+pub(crate) fn handler_warnings(entry: &QueueEntry, declaration: &Declaration) -> Vec<String> {
+    let (queue, attributes, arguments) = (&entry.name, &entry.attributes, &declaration.arguments);
+    let mut warnings = Vec::new();
+    if attributes.process.is_none() {
+        return warnings;
+    }
+    let manifest = &entry.definition.base;
+    let (depth, expiry) = (attributes.max_depth, attributes.default_expiry);
+    let hides_depth = depth == declaration.max_depth()
+        && matches!(manifest.max_depth, Some(Change::Set(it)) if it != depth);
+    let hides_expiry = (arguments.message_ttl).is_some_and(|ttl| expiry == Some(ttl.max(1)))
+        && matches!(manifest.default_expiry, Some(Change::Set(it)) if it != expiry);
+    for (name, is_hidden) in [("max-depth", hides_depth), ("default-expiry", hides_expiry)] {
+        if is_hidden {
+            warnings.push(format!(
+                "the manifest's {name} has no effect on queue \"{queue}\", because the client's \
+                 declaration overrides it; remove it from the manifest, and use \"oncue queue \
+                 alter\" to lower the declared limit"
+            ));
+        }
+    }
+    let threshold = attributes.backout_threshold;
+    if let Some(limit) = arguments.delivery_limit {
+        let attempts = (declaration.delivery_limit()).map_or(0, |it| it.saturating_add(1));
+        if attempts != threshold {
+            warnings.push(format!(
+                "the handler of queue \"{queue}\" follows backout-threshold={threshold} instead of \
+                 x-delivery-limit={limit}; set backout-threshold to {attempts} for the same limit"
+            ));
+        }
+    }
+    let yields = matches!(attributes.trigger, TriggerType::First | TriggerType::None);
+    if arguments.single_active_consumer && (!yields || attributes.max_tasks > 1) {
+        warnings.push(format!(
+            "the messages of queue \"{queue}\" can be processed concurrently despite \
+             x-single-active-consumer; set trigger to \"first\" and max-tasks to 1"
+        ));
     }
     warnings
 }

@@ -1,7 +1,7 @@
 //! Warnings about, and refusals of, attributes that a queue's declaration overrules.
 
 use oncue_core::code::Code;
-use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::declared::ArgumentValue::{Boolean, Integer, Text};
 use oncue_core::declared::Declaration;
 use oncue_manager::contract::declared::Connection;
 use oncue_manager::contract::definition_set::DefinitionSet;
@@ -115,5 +115,33 @@ fn an_attribute_that_cannot_work_for_amqp_messages_is_refused() {
         assert!(refusal_of_apply(&mut rig, attribute).contains(attribute.0));
         let loaded = rig.update(update("p", ready("p", "1"), &[], &[("q", &[attribute])]));
         assert!(loaded.expect_err("a refusal").contains(attribute.0));
+    }
+}
+
+#[test]
+fn a_manifest_that_disagrees_with_the_declaration_gets_a_warning() {
+    let arguments = [
+        ("x-queue-type", Text("quorum")),
+        ("x-message-ttl", Integer(60_000)),
+        ("x-delivery-limit", Integer(4)),
+        ("x-single-active-consumer", Boolean(true)),
+    ];
+    let cases = [
+        ("max-depth", "5"),
+        ("default-expiry", "1s"),
+        ("backout-threshold", "9"),
+        ("trigger", "every"),
+    ];
+    for attribute in cases {
+        let mut rig = Rig::new();
+        declare(&mut rig, "q", &arguments);
+        rig.plugin("p", &[], &[("q", &[])]);
+        assert!(rig.queue("q").warnings.is_empty());
+        rig.plugin("p", &[], &[("q", &[attribute])]);
+        let warnings = rig.queue("q").warnings;
+        assert!(
+            warnings.iter().any(|it| it.contains(attribute.0)),
+            "{warnings:?}"
+        );
     }
 }
