@@ -72,6 +72,12 @@ fn exchange(
         vec![Fault { path, message }]
     })?;
     let mut attributes = ExchangeAttributes::parse(raw, None)?;
+    // Plugins load one at a time, so the exchange would return before its subscribers' bindings.
+    if !attributes.definition.durable {
+        let message = "is false, but a manifest's exchange must be durable, because its \
+            subscribers would miss messages after a restart; remove the attribute";
+        return Err(vec![Fault::new("durable", message)]);
+    }
     let admits = |pattern: &Pattern| pattern.matches_text(plugin.as_str());
     if !attributes.subscribers.iter().any(admits) {
         attributes.subscribers.extend(Pattern::new(plugin.as_str()));
@@ -100,4 +106,20 @@ fn binding(raw: &Raw, queues: &[(QueueName, QueuePatch)]) -> Result<Binding, Vec
         ),
     };
     Err(vec![Fault::new(field, message)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plugin::manifest::parse;
+
+    #[test]
+    fn an_exchange_must_be_durable() {
+        let plugin = PluginName::new("orders").expect("a name");
+        for durable in [true, false] {
+            let text = format!("[exchange.x]\ntype = \"topic\"\ndurable = {durable}\n");
+            let manifest = parse(text.as_bytes(), "orders.toml", &plugin);
+            assert_eq!(manifest.definitions.is_ok(), durable);
+        }
+    }
 }
