@@ -12,6 +12,7 @@ use super::publish_counts::PublishEvent;
 use super::puts::PutError;
 use super::task::Task;
 use crate::contract::error::ApiError;
+use crate::contract::idempotency::scope_to_exchange;
 use crate::contract::port::{PortError, PutRequest};
 use crate::contract::routing::{Publish, Routed, refusal_of_copy};
 use crate::queues::declared::Loss;
@@ -134,6 +135,7 @@ impl Task {
 /// place of the exchange in handler tests and replays.
 pub(super) fn stand_in_put(mut publish: Publish) -> Result<PutRequest, PortError> {
     prepare(&mut publish).map_err(port_error)?;
+    scope_to_exchange(&mut publish.options, &publish.exchange);
     Ok(copy_for(&publish.exchange.stand_in(), &publish))
 }
 
@@ -178,5 +180,30 @@ fn port_error(error: ApiError) -> PortError {
         Code::UnknownExchange => PortError::UnknownQueue(error.message),
         Code::FanOutTooLarge => PortError::TooLarge(error.message),
         _ => PortError::Other(error.public_message()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::contract::idempotency::body_digest;
+    use crate::contract::port::PutOptions;
+
+    #[test]
+    fn a_simulated_publish_with_another_routing_key_is_not_a_retry() {
+        let [first, retry, other] = ["paid", "paid", "refunded"].map(|key| {
+            let publish = Publish {
+                exchange: ExchangeName::new("orders").expect("a name"),
+                key: key.to_owned(),
+                body: bytes::Bytes::new(),
+                options: PutOptions {
+                    idempotency_key: Some("order-1".to_owned()),
+                    ..PutOptions::default()
+                },
+            };
+            body_digest(&stand_in_put(publish).expect("a valid publish"))
+        });
+        assert_eq!(first, retry);
+        assert_ne!(first, other);
     }
 }

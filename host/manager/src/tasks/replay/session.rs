@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 
 use super::player::Player;
 use super::transactions::Transactions;
+use crate::contract::idempotency::scope_to_content;
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, RecordedMessage, Recording};
 use crate::contract::replay::{AbortRules, ReplayEnd, Replayed};
@@ -295,7 +296,11 @@ impl Mode for ReplaySession {
             Some(Answer::Queues(queues)) => Some(queues),
             _ => None,
         };
-        let put = stand_in_put(publish)?;
+        let mut put = stand_in_put(publish)?;
+        if recorded_queues.is_some() {
+            // The host accepted this publish, so another use of its key reached other queues.
+            scope_to_content(&mut put);
+        }
         let route = Route::onto(assumed_queue(&put.queue));
         let queues = self.task.add_stand_in(put, Ok(route))?;
         Ok(recorded_queues.unwrap_or(queues))
