@@ -229,6 +229,9 @@ fn derived(header: &Header, exchange: &str, routing_key: &str) -> Publication {
         .filter(|end| !end.is_never())
         .map(|end| end.since(header.put_time).to_string());
     let timestamp = named(TIMESTAMP).and_then(|seconds| seconds.parse().ok());
+    if let (None, Some(text)) = (timestamp, named(TIMESTAMP)) {
+        put_header(&mut table, TIMESTAMP, text.as_bytes());
+    }
     // An HTTP put stores the header `content-encoding` as a property of the same name.
     let encoding = named(CONTENT_ENCODING).or_else(|| named("content-encoding"));
     let mut short = Overflow(&mut table);

@@ -144,6 +144,19 @@ fn deep_nesting_and_unknown_types_are_refused() {
 }
 
 #[test]
+fn a_timestamp_that_is_not_a_number_becomes_a_header() {
+    let header = Header {
+        properties: vec![("amqp-timestamp".to_owned(), "2026-01-01".to_owned())],
+        ..header(None)
+    };
+    let publication = Publication::of(&header, &QueueName::replies());
+    assert_eq!(
+        publication.header("amqp-timestamp"),
+        Some("2026-01-01".into())
+    );
+}
+
+#[test]
 fn a_message_from_http_gets_amqp_properties() {
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     let header = Header {
