@@ -7,7 +7,9 @@
 use std::ops::Bound;
 
 use oncue_core::alarm::Alarm;
-use oncue_core::exchange::{Binding, Creator, Destination, ExchangeTable, Plan};
+use oncue_core::exchange::{
+    Binding, Creator, Destination, ExchangeDefinition, ExchangeTable, Plan,
+};
 use oncue_core::names::PluginName;
 use oncue_core::time::Timestamp;
 
@@ -156,11 +158,11 @@ fn problem(shared: &ManagerState, plugin: &PluginName, routing: &PluginRouting) 
     let mut problems = Vec::new();
     for (name, attributes) in &routing.exchanges {
         let wanted = attributes.definition.kind;
-        let fact = match table.get(name).map(|it| it.entry.definition.kind) {
-            Some(kind) if kind == wanted => continue,
-            Some(kind) => format!("it is a {kind} exchange"),
-            None => "it is not defined".to_owned(),
+        let fact = match table.get(name) {
+            Some(it) => unmet_attribute(&it.entry.definition, &attributes.definition),
+            None => Some("it is not defined".to_owned()),
         };
+        let Some(fact) = fact else { continue };
         problems.push(format!(
             "lists the {wanted} exchange \"{name}\", but {fact}"
         ));
@@ -180,6 +182,21 @@ fn problem(shared: &ManagerState, plugin: &PluginName, routing: &PluginRouting) 
         ));
     }
     (total > 0).then(|| problems.join(". It also "))
+}
+
+/// Describes the first attribute that a manifest relies on and the existing exchange lacks.
+fn unmet_attribute(current: &ExchangeDefinition, wanted: &ExchangeDefinition) -> Option<String> {
+    if current.kind != wanted.kind {
+        Some(format!("it is a {kind} exchange", kind = current.kind))
+    } else if wanted.durable && !current.durable {
+        Some("it is not durable".to_owned())
+    } else if wanted.internal && !current.internal {
+        Some("it is not internal".to_owned())
+    } else {
+        let alternate = wanted.alternate.as_ref()?;
+        (current.alternate != wanted.alternate)
+            .then(|| format!("its alternate is not \"{alternate}\""))
+    }
 }
 
 fn why_missing(

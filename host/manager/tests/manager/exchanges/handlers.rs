@@ -6,7 +6,7 @@ use oncue_core::exchange::{ExchangeDefinition, ExchangeKind};
 use oncue_core::outcome::CallEnd;
 use oncue_manager::contract::declared::DeleteIf;
 use oncue_manager::contract::port::PortError;
-use oncue_manager::contract::routing::RoutingChange;
+use oncue_manager::contract::routing::{ExchangeAttributes, RoutingChange};
 use oncue_manager::contract::status::HostEvent;
 
 use super::{binding, change, declare, exchange, keys, message, subscribe};
@@ -210,4 +210,25 @@ fn a_recreated_queue_gets_its_manifests_binding_unless_it_rejects_publishes() {
         assert_eq!(alarm.is_some(), bound.is_empty());
         assert!(alarm.is_none_or(|it| !it.detail.contains("unknown-queue")));
     }
+}
+
+#[test]
+fn a_manifests_alternate_raises_an_alarm_until_it_is_in_effect() {
+    let rig = &mut Rig::new();
+    let mut definition = ExchangeDefinition::new(ExchangeKind::Topic);
+    declare(rig, "orders", definition.clone());
+    definition.alternate = Some(exchange("amq.fanout"));
+    let attributes = ExchangeAttributes {
+        definition: definition.clone(),
+        subscribers: Vec::new(),
+    };
+    let mut plugin = update("billing", ready("billing", "1"), &[], &[("in", &[])]);
+    let routing = &mut plugin.definitions.as_mut().unwrap().routing;
+    routing.exchanges.push((exchange("orders"), attributes));
+    rig.update(plugin).unwrap();
+    assert!(rig.alarm("binding-missing").is_some());
+
+    let define = RoutingChange::Define(exchange("orders"), definition, Vec::new());
+    assert_eq!(change(rig, define), Ok(true));
+    assert!(rig.alarm("binding-missing").is_none());
 }
