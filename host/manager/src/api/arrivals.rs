@@ -171,6 +171,7 @@ impl<'a> Arrivals<'a> {
         options.reply_to = options
             .reply_to
             .map(|queue| shared.name_here(&queue, self.from));
+        crate::queues::reply_addresses::localize_reply_address(&mut options);
         if options.uses_amqp() {
             shared.require_amqp()?;
         }

@@ -232,6 +232,7 @@ impl Mover {
             _ => (None, None),
         };
         envelope::keep_correlation(&mut message.header);
+        self.shared.qualify_reply_address(&mut message.header);
         let envelope = Envelope {
             to: self.queue.clone(),
             due,

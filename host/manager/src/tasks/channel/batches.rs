@@ -40,6 +40,7 @@ impl Sender<'_> {
         for message in sent {
             let mut header = message.header.clone();
             envelope::keep_correlation(&mut header);
+            self.shared.qualify_reply_address(&mut header);
             let body = self.shared.store.read_body(&message.body, 0, header.size)?;
             let opened = envelope::open(&mut header);
             messages.extend(opened.map(|envelope| {

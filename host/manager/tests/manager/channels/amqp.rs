@@ -108,3 +108,21 @@ fn a_sender_needs_a_right_for_a_reply_address_that_is_not_its_own() {
     }
     assert_eq!(berlin.redrive(), 0);
 }
+
+#[test]
+fn an_amqp_reply_address_names_the_same_queue_after_a_channel() {
+    for (sent, received) in [
+        ("callback", "amq.remote.callback@paris"),
+        ("amq.gen-a", "amq.remote.amq.gen-a@paris"),
+        ("amq.remote.answers@berlin", "answers"),
+    ] {
+        let (mut paris, mut berlin) = pair();
+        declare(&mut paris.rig, "callback", &[]);
+        paris
+            .rig
+            .put_with("orders@berlin", "m", published(Some(sent)));
+        paris.send_to(&mut berlin);
+        let arrived = only_header(&berlin.rig, "orders").amqp;
+        assert_eq!(arrived, published(Some(received)).amqp, "{sent}");
+    }
+}

@@ -1,0 +1,51 @@
+//! Keeps the AMQP property `reply-to` pointing at the same queue when a message goes to another
+//! queue manager. A value that names no queue is application data, and is left unchanged.
+
+use oncue_core::amqp::names::MAX_AMQP_NAME;
+use oncue_core::amqp::{Properties, Publication};
+use oncue_core::message::Header;
+use oncue_core::names::QueueName;
+
+use super::ManagerState;
+use crate::contract::port::PutOptions;
+
+impl ManagerState {
+    /// Adds this manager's name to the AMQP `reply-to` of an outgoing message, if the property
+    /// names a local queue. Only the sender knows whether that queue exists.
+    pub(crate) fn qualify_reply_address(&self, header: &mut Header) {
+        if let Some(publication) = &mut header.amqp
+            && let Some(queue) = reply_address(publication)
+            && !queue.is_remote()
+            && self.may_exist(&queue)
+            && let Ok(address) = QueueName::new(&format!("{queue}@{own}", own = self.name))
+        {
+            set_reply_address(publication, &address);
+        }
+    }
+}
+
+/// Gives the AMQP `reply-to` of an incoming message the name that `options.reply_to` has here.
+///
+/// A server-generated name is replaced even if the sender did not qualify it, because the sender's
+/// rights are checked only for `options.reply_to`.
+pub(crate) fn localize_reply_address(options: &mut PutOptions) {
+    if let (Some(publication), Some(address)) = (&mut options.amqp, &options.reply_to)
+        && reply_address(publication).is_some_and(|it| it.is_remote() || it.is_server_named())
+    {
+        set_reply_address(publication, address);
+    }
+}
+
+fn reply_address(publication: &Publication) -> Option<QueueName> {
+    QueueName::from_amqp_address(str::from_utf8(publication.properties().reply_to?).ok()?)
+}
+
+fn set_reply_address(publication: &mut Publication, queue: &QueueName) {
+    let address = queue.to_amqp();
+    if address.len() <= MAX_AMQP_NAME {
+        *publication = publication.with_properties(&Properties {
+            reply_to: Some(address.as_bytes()),
+            ..publication.properties()
+        });
+    }
+}
