@@ -241,6 +241,7 @@ impl Receiver {
         let (attributes, id) = (self.queue.attributes.load(), shared.store.next_id());
         let mut put = put::build(request, &attributes, now, id, Some(PUT_BY.to_owned())).ok()?;
         put.max_depth = Some(attributes.max_depth);
+        shared.apply_lifetime(&self.queue, now, &mut put);
         Some(put)
     }
 

@@ -1,6 +1,7 @@
 //! Scheduled puts: each time once, over pauses, restarts, refusals and clocks that jump.
 
 use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::time::Timestamp;
 use oncue_manager::ManagerConfig;
 use oncue_manager::scheduler::schedules::{MISSED_PROPERTY, PUT_BY, TIME_PROPERTY};
@@ -401,4 +402,20 @@ fn an_earlier_run_is_found_behind_many_other_messages() {
     rig.advance(MINUTE);
     alter(&mut rig, &[("default-expiry", "24h")]);
     assert_eq!(depth_after_an_hour(&mut rig), 601);
+}
+
+#[test]
+fn a_run_obeys_the_byte_limit_of_a_declared_queue() {
+    let mut rig = Rig::new();
+    let limit = [
+        ("x-max-length-bytes", Integer(5)),
+        ("x-overflow", Text("reject-publish")),
+    ];
+    crate::declared::declare(&mut rig, "q", &limit);
+    let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "body": "tick"}});
+    let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+    rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
+    rig.put("q", "12345");
+    let refused = rig.ask(handle.queues().run_schedule(name("q")));
+    assert_eq!(refused.unwrap_err().code, Code::QueueFull);
 }

@@ -51,6 +51,9 @@ pub(super) fn scheduled_put(
     let mut put =
         crate::contract::put::build(request, attributes, now, id, Some(PUT_BY.to_owned()))?;
     put.max_depth = Some(attributes.max_depth);
+    if let Some(state) = shared.queue_state(queue) {
+        shared.admit_unreserved(&state, &mut put, &[])?;
+    }
     // The key prevents a duplicate if the commit's result is lost. It includes the skew, because a
     // time that repeats after a clock change is a new run.
     let key = match shared.time.skew().0 {

@@ -182,7 +182,7 @@ impl Schedules {
                 ScheduleAction::Put(Some(Box::new(put)), known.position.done(due.at))
             }
             Err(error) => ScheduleAction::Refused(format!(
-                "queue \"{queue}\": the scheduled put is not valid: {error}",
+                "queue \"{queue}\": the scheduled put was refused: {error}",
                 error = error.message
             )),
         }
