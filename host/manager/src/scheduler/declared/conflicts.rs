@@ -42,7 +42,7 @@ pub(crate) fn adoption_fault(shared: &ManagerState, queue: &QueueName) -> Option
     Some(Fault { message, ..fault })
 }
 
-/// Keeps a queue's declaration in effect when an operator resets `default-expiry` or `delivery`.
+/// Keeps a queue's declaration in effect when an operator resets an attribute that it implies.
 ///
 /// If `patch` resets such an attribute and no manifest sets it, `definition` gets the value that
 /// the declaration implies, instead of the built-in default.
@@ -56,13 +56,15 @@ pub(crate) fn restore_declared_defaults(
     let resets_expiry =
         matches!(patch.default_expiry, Some(Change::Reset)) && is_unset("default-expiry");
     let resets_delivery = matches!(patch.delivery, Some(Change::Reset)) && is_unset("delivery");
-    if (resets_expiry || resets_delivery)
+    let resets_depth = matches!(patch.max_depth, Some(Change::Reset)) && is_unset("max-depth");
+    if (resets_expiry || resets_delivery || resets_depth)
         && let Some(state) = shared.queue_state(queue)
         && let Some(declaration) = state.declaration()
     {
         let implied = declaration.attributes();
         definition.alter(&QueuePatch {
             default_expiry: implied.default_expiry.filter(|_| resets_expiry),
+            max_depth: implied.max_depth.filter(|_| resets_depth),
             delivery: implied.delivery.filter(|_| resets_delivery),
             ..QueuePatch::default()
         });

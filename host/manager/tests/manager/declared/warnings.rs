@@ -145,3 +145,17 @@ fn a_manifest_that_disagrees_with_the_declaration_gets_a_warning() {
         );
     }
 }
+
+#[test]
+fn a_reset_of_max_depth_keeps_the_declared_length_limit() {
+    let mut rig = Rig::new();
+    let limit = [
+        ("x-max-length", Integer(1)),
+        ("x-overflow", Text("reject-publish")),
+    ];
+    declare(&mut rig, "q", &limit);
+    let reset = serde_json::from_str(r#"{"max-depth": null}"#).expect("a patch");
+    let handle = rig.handle.clone();
+    let altered = rig.ask(handle.queues().alter(name("q"), reset));
+    assert_eq!(altered.expect("a queue").attributes.max_depth, 1);
+}
