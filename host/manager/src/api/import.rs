@@ -21,7 +21,7 @@ use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::put::IMPORT_KEY_PREFIX;
 use crate::contract::status::VisibleQueues;
 use crate::queues::QueueState;
-use crate::queues::declared::RedriveRoom;
+use crate::queues::declared::{RedriveRoom, is_retry_queue};
 
 /// The property that holds the id under which a dead letter was exported.
 pub(super) const IMPORTED_FROM: &str = "oncue-imported-from";
@@ -92,6 +92,7 @@ impl DeadLetters<'_> {
         for mut letter in letters {
             self.check_holder(queue, &letter.record.queue)?;
             check_retention(&state, &letter)?;
+            check_not_retry_queue(&state)?;
             check_expiry_mark(queue, &letter)?;
             check_resent_mark(queue, &letter)?;
             let places = self.possible_holders(&letter.record.queue, &backout_queues);
@@ -285,6 +286,21 @@ fn check_retention(queue: &QueueState, letter: &ExportedLetter) -> Result<(), Ap
     let text = format!(
         "queue \"{queue}\" cannot hold dead letters, because a client declared it with options \
          that delete messages; import them to \"{dead_letter_queue}\"",
+        queue = queue.name,
+        dead_letter_queue = QueueName::dead_letter()
+    );
+    Err(ApiError::new(Code::InvalidParameter, text))
+}
+
+/// Refuses an import to a retry queue that has no handler. Messages leave such a queue by expiring,
+/// but an import does not apply the queue's time to live.
+fn check_not_retry_queue(queue: &QueueState) -> Result<(), ApiError> {
+    if !is_retry_queue(queue) || queue.attributes.load().process.is_some() {
+        return Ok(());
+    }
+    let text = format!(
+        "dead letters that are imported to queue \"{queue}\" would never expire to its dead-letter \
+         exchange; import them to \"{dead_letter_queue}\", then redrive them",
         queue = queue.name,
         dead_letter_queue = QueueName::dead_letter()
     );

@@ -334,3 +334,10 @@ fn a_resend_pushes_no_message_out_of_a_full_queue() {
         assert_eq!(rig.bodies(dead), ["b"]);
     }
 }
+
+#[test]
+fn an_import_strands_no_message_on_a_retry_queue() {
+    let (rig, ttl) = (&mut Rig::new(), ("x-message-ttl", Integer(500)));
+    declare(rig, "q", &[ttl, TO_DEFAULT, dead_letters_to("work")]);
+    assert_eq!(import_to(rig, "q", &["a"]), Err(Code::InvalidParameter));
+}
