@@ -252,5 +252,15 @@ pub(crate) fn resent(original: &Publication, edits: &PutOptions, unset: &[String
             .iter()
             .map(|(name, it)| (name.as_str(), Some(it.as_str()))),
     );
-    without_replaced_keys(copy).with_text_properties(&changes)
+    // A consumer that publishes the copy again must not return it to its old group.
+    let sequence = edits.group_sequence.map(|it| it.to_string());
+    let group = [
+        ("oncue-group", edits.group.as_deref()),
+        ("oncue-group-sequence", sequence.as_deref()),
+    ];
+    let edited = group.into_iter().filter(|(_, value)| value.is_some());
+    let headers = Vec::from_iter(edited.map(|(name, value)| (name, value.map(FieldValue::from))));
+    without_replaced_keys(copy)
+        .with_text_properties(&changes)
+        .with_headers(&headers)
 }

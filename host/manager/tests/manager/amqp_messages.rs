@@ -544,3 +544,21 @@ fn a_resend_cannot_edit_the_routing_key() {
         assert_eq!(copy.err().map(|it| it.code), Some(Code::InvalidMessage));
     }
 }
+
+#[test]
+fn amqp_consumers_see_the_new_group_of_a_resend() {
+    let mut rig = Rig::new();
+    rig.define("q", &[]);
+    let grouped = with_headers(&[("oncue-group", FieldValue::from("old"))]);
+    rig.put_with("q", "m", grouped.unwrap());
+    let mut edit = Edit::default();
+    edit.options.group = Some("new".to_owned());
+    edit.options.group_sequence = Some(7);
+    let original = rig.browse("q").remove(0).message;
+    let copy = rig.handle.messages().copy_of(&name("q"), &original, edit);
+    let seen = options_of(copy.unwrap().options.amqp.unwrap()).unwrap();
+    assert_eq!(
+        (seen.group.as_deref(), seen.group_sequence),
+        (Some("new"), Some(7))
+    );
+}
