@@ -289,3 +289,19 @@ fn a_refused_delay_does_not_reveal_the_default_expiry_of_a_bound_queue() {
     assert!(talk.contains("[invalid-message]"), "{talk}");
     assert!(!talk.contains("47s"), "{talk}");
 }
+
+#[test]
+fn mqsc_does_not_copy_a_declared_time_to_live() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let mut client = Client::connect(&address);
+    let arguments = [("x-message-ttl", Field::Int(500))];
+    client
+        .declare_with("WAIT", Kind::Durable, &arguments)
+        .unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "DEFINE QLOCAL(COPY) LIKE(WAIT)\n").unwrap();
+    let script = file.path().to_str().unwrap();
+    assert_eq!(oncue(&host, &["mqsc", "-f", script]).0, 4);
+    assert_eq!(oncue(&host, &["queue", "show", "COPY"]).0, 3);
+}

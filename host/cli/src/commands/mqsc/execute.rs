@@ -172,7 +172,7 @@ impl<'a> Executor<'a> {
         let mut translated = translate(command);
         let there = self.find(what, &command.name)?;
         let like = match &translated.like {
-            Some(like) => self.find(what, like)?,
+            Some(like) => self.find_template(what, like)?,
             None => None,
         };
         // The base values come from the altered object, or from the `LIKE` object for a new one.
@@ -310,6 +310,27 @@ impl<'a> Executor<'a> {
             return Err(Failure::new(Exit::Refused, fact));
         }
         Ok(())
+    }
+
+    /// Looks up the object that `LIKE` names. Fails for a queue with `x-message-ttl`, because the
+    /// copy would get the time to live without the dead-letter exchange that keeps the messages.
+    fn find_template(
+        &self,
+        what: ObjectKind,
+        name: &str,
+    ) -> Result<Option<Option<HostDefinition>>, Failure> {
+        let found = self.find(what, name)?;
+        if what == ObjectKind::Queue && matches!(found, Some(Some(_))) {
+            let view = self.context.client.ask(Request::get(&["queues", name]))?;
+            if !at(&view, "declaration.arguments.x-message-ttl").is_null() {
+                let fact = format!(
+                    "LIKE cannot copy the AMQP arguments of queue \"{name}\", such as \
+                     x-message-ttl; declare the new queue over AMQP or with \"oncue apply\""
+                );
+                return Err(Failure::new(Exit::Refused, fact));
+            }
+        }
+        Ok(found)
     }
 
     /// Looks up a definition on the host. There are three results:
