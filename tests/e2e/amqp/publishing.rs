@@ -21,6 +21,8 @@ fn every_publish_is_stored_in_order_or_reported() {
     a_bad_publish_closes_the_channel_after_the_earlier_ones(&mut connect());
     a_message_crosses_to_http_and_back(&mut connect(), &host);
     a_transaction_is_all_or_nothing(&mut connect(), &host);
+    a_transaction_routes_each_message_at_its_publish(&mut connect());
+    a_commit_fails_if_a_message_has_lost_its_queue(&mut connect());
     a_direct_reply_reaches_its_requester(&mut connect(), &mut connect());
 
     let client = &mut connect();
@@ -244,6 +246,44 @@ fn a_transaction_is_all_or_nothing(client: &mut Client, host: &Host) {
     assert_eq!(client.confirm_select().unwrap_err().code, 406);
     assert_eq!(host.depth("in"), 0);
     assert_eq!(client.drain("out"), ["invoice"]);
+}
+
+fn a_transaction_routes_each_message_at_its_publish(client: &mut Client) {
+    client.declare_exchange("switch", "direct", &[]).unwrap();
+    client.tx_select().unwrap();
+    for queue in ["blue", "green"] {
+        client.declare(queue, Kind::Durable).unwrap();
+        client.bind(queue, "switch", "key").unwrap();
+        client.publish("switch", "key", &Properties::default(), queue);
+        client.unbind(queue, "switch", "key").unwrap();
+    }
+    client.delete_exchange("switch", false).unwrap();
+    client.commit().unwrap();
+    assert_eq!(client.drain("blue"), ["blue"]);
+    assert_eq!(client.drain("green"), ["green"]);
+}
+
+fn a_commit_fails_if_a_message_has_lost_its_queue(client: &mut Client) {
+    client.declare("input", Kind::Durable).unwrap();
+    client.put("input", "order");
+    for exchange in ["", "amq.direct"] {
+        client.declare("output", Kind::Durable).unwrap();
+        client.bind("output", "amq.direct", "output").unwrap();
+        client.tx_select().unwrap();
+        let tag = client.get("input", false).unwrap().unwrap().tag;
+        client.ack(tag, false);
+        client.publish(exchange, "output", &Properties::default(), "invoice");
+        client.delete("output", [false, false]).unwrap();
+        assert_eq!(client.commit().unwrap_err().code, 404);
+        assert_eq!(client.ready("input"), 1);
+    }
+
+    client.declare("requester", Kind::Exclusive).unwrap();
+    client.tx_select().unwrap();
+    client.put("requester", "reply");
+    client.put("output", "already unroutable");
+    client.delete("requester", [false, false]).unwrap();
+    client.commit().unwrap();
 }
 
 fn a_direct_reply_reaches_its_requester(requester: &mut Client, responder: &mut Client) {

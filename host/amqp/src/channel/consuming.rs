@@ -19,7 +19,7 @@ use oncue_manager::contract::amqp::for_consumer;
 use oncue_manager::contract::consumer::{
     Client, ConsumerEvent, ConsumerId, Delivery, Ending, Outcome, Subscribe,
 };
-use oncue_manager::contract::routing::{Publish, Published};
+use oncue_manager::contract::routing::{Published, Routed};
 use oncue_service::operations::{QueueChoice, Receiver};
 
 use super::publishing::{STALL, STALL_REASON};
@@ -355,7 +355,7 @@ impl Consuming {
 
     /// Commits an AMQP transaction. Applies the staged acknowledgements and rejections, and
     /// publishes `messages`, in one unit of work.
-    pub(super) async fn commit(&mut self, messages: Vec<Publish>) -> Result<Vec<Published>> {
+    pub(super) async fn commit(&mut self, messages: Vec<Routed>) -> Result<Vec<Published>> {
         let committed = wait_for_store(&self.context, self.receiver.commit(messages)).await?;
         committed.map_err(|error| refusal::exception(&error))
     }

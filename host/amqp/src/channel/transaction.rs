@@ -2,7 +2,7 @@
 //! receiver, and both are committed in one unit of work.
 
 use oncue_access::quota::Share;
-use oncue_manager::contract::routing::{Publish, Published};
+use oncue_manager::contract::routing::{Publish, Published, Routed};
 
 use super::consuming::Consuming;
 use super::content::{Receipt, Returnable};
@@ -13,7 +13,7 @@ use super::{Context, Result};
 const MESSAGE_OVERHEAD: usize = 1_024;
 
 pub(super) struct Transaction {
-    messages: Vec<Publish>,
+    messages: Vec<Routed>,
     /// One entry for each message in the transaction. A `mandatory` message has a copy here, which
     /// goes back to the client if the message reaches no queue.
     returnable: Vec<Option<Box<Returnable>>>,
@@ -34,14 +34,15 @@ impl Transaction {
         }
     }
 
-    /// Adds a message. It is routed when the transaction commits.
+    /// Routes a message with the current bindings, and adds it to the transaction.
     pub(super) fn add(&mut self, context: &Context, message: Publish, receipt: Receipt) -> Result {
         let session = &context.client.session;
-        let subject = Subject::Exchange(message.exchange.as_str());
-        let checked = session.exchanges().check_publish(&message);
-        checked.map_err(|error| context.refuse(subject, &error))?;
+        let exchange = message.exchange.clone();
+        let subject = Subject::Exchange(exchange.as_str());
+        let staged = session.exchanges().stage(message);
+        let routed = staged.map_err(|error| context.refuse(subject, &error))?;
         let (size, limit) = (
-            receipt.size + MESSAGE_OVERHEAD,
+            receipt.size + routed.destination_bytes() + MESSAGE_OVERHEAD,
             session.limits().bounds.body_memory,
         );
         self.bytes += size;
@@ -54,7 +55,7 @@ impl Transaction {
         }
         let reserved = self.memory.grow_now(size);
         reserved.map_err(|error| precondition_failed(&error.message))?;
-        self.messages.push(message);
+        self.messages.push(routed);
         self.returnable.push(receipt.returnable);
         Ok(())
     }

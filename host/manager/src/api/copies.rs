@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::amqp::names::DIRECT_REPLY;
+use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Put, Receipt, Unit};
@@ -27,6 +28,23 @@ pub(super) struct Verdict {
     /// A destination queue that rejected the published message because it had reached its AMQP
     /// length limit.
     pub(super) rejected_by: Option<QueueName>,
+}
+
+impl Verdict {
+    /// Fails if the message needs a queue, and all of its queues were deleted after it was routed.
+    pub(super) fn check_queue_left(&self, routed: &Routed) -> Result<(), ApiError> {
+        // The queues that the default exchange names stay listed after their deletion.
+        let is_unroutable = match routed.publish.exchange.is_default() {
+            true => self.copies == 0,
+            false => routed.queues.is_empty(),
+        };
+        if routed.needs_queue && is_unroutable && routed.dropped.is_empty() {
+            let text = "the transaction was rolled back, because every destination queue of one \
+                of its messages was deleted; restore the queues and repeat the transaction";
+            return Err(ApiError::new(Code::UnknownQueue, text));
+        }
+        Ok(())
+    }
 }
 
 /// The tracing data for putting a published message on one queue: the queue's name, the message's

@@ -197,6 +197,16 @@ impl Exchanges<'_> {
         routed.map_err(|error| self.refusal(error))
     }
 
+    /// Makes a message's transaction fail if the queues that the message reaches now are all
+    /// deleted before the commit. Exclusive queues do not count, because a subscriber or requester
+    /// that disconnects must not fail another client's transaction.
+    pub fn require_queue_at_commit(self, routed: &mut Routed) {
+        let live = routed.queues.iter().filter(|it| self.shared.may_exist(it));
+        routed.needs_queue = live
+            .filter_map(|it| self.shared.queue_state(it))
+            .any(|queue| queue.declaration().is_none_or(|it| !it.exclusive));
+    }
+
     /// Records that a published message matched no queue and was silently dropped. Do not call it
     /// if the message was refused or returned to its publisher. It raises an alarm if an alternate
     /// exchange should have kept the message.
@@ -218,7 +228,10 @@ impl Exchanges<'_> {
         putter: Option<String>,
     ) -> Result<Vec<Published>, ApiError> {
         let count = publishes.len() as u64;
-        let result = self.commit_copies(unit, publishes, putter).await;
+        let result = match self.route_all(publishes) {
+            Ok(all) => self.commit_copies(unit, all, putter).await,
+            Err(error) => Err(error),
+        };
         result.map_err(|error| {
             self.shared.metrics.applications.refused.add(count);
             self.refusal(error)
@@ -228,10 +241,10 @@ impl Exchanges<'_> {
     pub(super) async fn commit_copies(
         self,
         mut base: Unit,
-        publishes: Vec<Publish>,
+        mut all: Vec<Routed>,
         putter: Option<String>,
     ) -> Result<Vec<Published>, ApiError> {
-        let mut all = self.route_all(publishes)?;
+        check_fan_out(&all)?;
         base.refuse_when_busy |= !all.is_empty();
         if self.handle.homes().in_use() {
             let queues = Vec::from_iter(all.iter().flat_map(|it| it.queues.iter().cloned()));
@@ -254,6 +267,7 @@ impl Exchanges<'_> {
                         ApiError::new(Code::QueueFull, text),
                     ));
                 }
+                verdict.check_queue_left(routed)?;
                 verdicts.push(verdict);
             }
             match copies.commit(self.handle, unit).await {
@@ -283,25 +297,28 @@ impl Exchanges<'_> {
         }
     }
 
-    /// Finds the destination queues of each publish. Fails if the fan-out would create too many
-    /// copies, or too many bytes, for one unit of work.
-    fn route_all(self, publishes: Vec<Publish>) -> Result<Vec<Routed>, ApiError> {
-        let (mut all, mut extra_copies, mut extra_bytes) = (Vec::new(), 0, 0);
-        for publish in publishes {
-            let routed = self.shared.route_publish(publish)?;
-            // The caller has bounded the messages themselves, but cannot know their fan-out.
-            extra_copies += routed.queues.len().saturating_sub(1);
-            extra_bytes += routed.bytes() - routed.publish.bytes();
-            if extra_copies > 10 * MAX_UNIT_PUTS || extra_bytes > MAX_FAN_OUT_BYTES {
-                let text = format!(
-                    "the unit of work is too large, because exchanges would make at least \
-                     {extra_copies} additional copies of the messages, and those copies would \
-                     total {extra_bytes} bytes; commit fewer messages at once"
-                );
-                return Err(ApiError::new(Code::UnitTooLarge, text));
-            }
-            all.push(routed);
-        }
-        Ok(all)
+    /// Finds the destination queues of each publish.
+    pub(super) fn route_all(self, publishes: Vec<Publish>) -> Result<Vec<Routed>, ApiError> {
+        let route = |publish| self.shared.route_publish(publish);
+        publishes.into_iter().map(route).collect()
     }
+}
+
+/// Fails if the fan-out would create too many copies, or too many bytes, for one unit of work.
+fn check_fan_out(all: &[Routed]) -> Result<(), ApiError> {
+    let (mut extra_copies, mut extra_bytes) = (0, 0);
+    for routed in all {
+        // The caller has bounded the messages themselves, but cannot know their fan-out.
+        extra_copies += routed.queues.len().saturating_sub(1);
+        extra_bytes += routed.bytes() - routed.publish.bytes();
+        if extra_copies > 10 * MAX_UNIT_PUTS || extra_bytes > MAX_FAN_OUT_BYTES {
+            let text = format!(
+                "the unit of work is too large, because exchanges would make at least \
+                 {extra_copies} additional copies of the messages, and those copies would \
+                 total {extra_bytes} bytes; commit fewer messages at once"
+            );
+            return Err(ApiError::new(Code::UnitTooLarge, text));
+        }
+    }
+    Ok(())
 }

@@ -18,7 +18,7 @@ use crate::contract::consumer::{
     ConsumerEvent, ConsumerId, Delivery, Ending, Outcome, Subscribe, UnknownTag,
 };
 use crate::contract::error::ApiError;
-use crate::contract::routing::{Publish, Published};
+use crate::contract::routing::{Publish, Published, Routed};
 use crate::queues::Phase;
 use crate::queues::consumers::held::Held;
 use crate::queues::consumers::mailbox::{Mail, Mailbox};
@@ -347,6 +347,31 @@ impl Receiver {
         publishes: Vec<Publish>,
         putter: Option<String>,
     ) -> impl Future<Output = Result<Vec<Published>, ApiError>> + Send + use<> {
+        let count = publishes.len();
+        let routed = self.handle.exchanges().route_all(publishes);
+        self.start_commit(routed, count, putter)
+    }
+
+    /// Works like [`Self::commit`] for messages that were routed earlier.
+    ///
+    /// # Errors
+    /// Same as [`Self::commit`].
+    pub fn commit_routed(
+        &mut self,
+        routed: Vec<Routed>,
+        putter: Option<String>,
+    ) -> impl Future<Output = Result<Vec<Published>, ApiError>> + Send + use<> {
+        let count = routed.len();
+        self.start_commit(Ok(routed), count, putter)
+    }
+
+    /// Starts a commit with `count` publishes. A routing error fails it like any other refusal.
+    fn start_commit(
+        &mut self,
+        routed: Result<Vec<Routed>, ApiError>,
+        count: usize,
+        putter: Option<String>,
+    ) -> impl Future<Output = Result<Vec<Published>, ApiError>> + Send + use<> {
         if canary("transaction-acks-first") {
             self.flush();
         }
@@ -355,25 +380,22 @@ impl Receiver {
         let (answer, result) = oneshot::channel();
         (self.mailbox.spawn)(Box::pin(async move {
             let committed = loop {
-                let result = match settlement.whole_unit() {
-                    Ok(unit) if unit.settles.is_empty() && publishes.is_empty() => Ok(Vec::new()),
-                    Ok(unit) => {
-                        let (publishes, putter) = (publishes.clone(), putter.clone());
-                        handle
-                            .exchanges()
-                            .commit_copies(unit, publishes, putter)
-                            .await
+                let result = match (settlement.whole_unit(), routed.clone()) {
+                    (Ok(unit), _) if unit.settles.is_empty() && count == 0 => Ok(Vec::new()),
+                    (Ok(unit), Ok(all)) => {
+                        let exchanges = handle.exchanges();
+                        exchanges.commit_copies(unit, all, putter.clone()).await
                     }
-                    Err(error) => Err(error),
+                    (Err(error), _) | (_, Err(error)) => Err(error),
                 };
                 let code = result.as_ref().err().map(|error| error.code);
-                if !settlement.prepare_retry(code, !publishes.is_empty()).await {
+                if !settlement.prepare_retry(code, count > 0).await {
                     break result;
                 }
             };
             let committed = committed.map_err(|error| {
                 let refused = &handle.shared.metrics.applications.refused;
-                refused.add(publishes.len() as u64);
+                refused.add(count as u64);
                 handle.refusal(error)
             });
             settlement.complete(committed.is_ok());

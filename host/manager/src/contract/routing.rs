@@ -52,7 +52,7 @@ impl Publish {
 }
 
 /// A validated publish and the queues that it was routed to.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Routed {
     pub(crate) publish: Publish,
     pub(crate) queues: Vec<QueueName>,
@@ -65,6 +65,8 @@ pub struct Routed {
     pub(crate) queue_serial: u64,
     /// Whether the exchange had an alternate at the time of routing.
     pub(crate) has_alternate: bool,
+    /// Whether the message's transaction fails if no destination queue is left at the commit.
+    pub(crate) needs_queue: bool,
 }
 
 impl Routed {
@@ -79,6 +81,12 @@ impl Routed {
     #[must_use]
     pub fn queues(&self) -> &[QueueName] {
         &self.queues
+    }
+
+    /// Returns the memory that the list of destinations takes, in bytes.
+    #[must_use]
+    pub fn destination_bytes(&self) -> usize {
+        self.queues.capacity() * size_of::<QueueName>() + size_of_val(self.dropped.as_slice())
     }
 
     /// Returns the total size of the copies, in bytes.

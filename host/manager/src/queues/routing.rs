@@ -115,6 +115,7 @@ impl ManagerState {
             missing: Vec::new(),
             queue_serial,
             has_alternate,
+            needs_queue: false,
         };
         self.limit_fan_out(&mut routed)?;
         Ok(routed)
@@ -131,8 +132,8 @@ impl ManagerState {
         let Some(queue) = self.queue_state(&copy.queue) else {
             return false;
         };
-        let is_passive =
-            (queue.declaration()).is_some_and(|it| it.exclusive && !it.arguments.rejects_publishes());
+        let is_passive = (queue.declaration())
+            .is_some_and(|it| it.exclusive && !it.arguments.rejects_publishes());
         if is_passive {
             scope_to_content(copy);
         }

@@ -10,7 +10,7 @@ use oncue_manager::contract::consumer::{
     Client, ConsumerEvent, ConsumerId, ConsumerTotals, ConsumerView, Delivery, Ending, Outcome,
     Subscribe, UnknownTag,
 };
-use oncue_manager::contract::routing::{Publish, Published};
+use oncue_manager::contract::routing::{Published, Routed};
 
 use super::facet::facet;
 use crate::error::Result;
@@ -196,11 +196,12 @@ impl Receiver {
 
     /// Commits `publishes` in one unit of work with the acknowledgements and rejections that
     /// [`Self::settle`] has buffered.
-    pub async fn commit(&mut self, publishes: Vec<Publish>) -> Result<Vec<Published>> {
-        for publish in &publishes {
-            self.session.exchanges().check_publish(publish)?;
+    pub async fn commit(&mut self, publishes: Vec<Routed>) -> Result<Vec<Published>> {
+        for routed in &publishes {
+            self.session.exchanges().check_staged(routed)?;
         }
-        let committed = self.inner.commit(publishes, self.session.putter()).await;
+        let putter = self.session.putter();
+        let committed = self.inner.commit_routed(publishes, putter).await;
         committed.map_err(|error| self.session.redact(error))
     }
 

@@ -35,11 +35,21 @@ impl Exchanges<'_> {
         results.into_iter().next().ok_or_else(internal)
     }
 
-    /// Checks that a message is valid and that the caller may publish it, without publishing it.
-    /// A denied publish is written to the audit log.
-    pub fn check_publish(self, publish: &Publish) -> Result<()> {
-        let admitted = self.admit_publish(publish.clone(), Session::audit_publish);
-        admitted.map(drop).map_err(|error| self.redact(error))
+    /// Checks and routes a message of a transaction, without publishing it. A denied publish is
+    /// written to the audit log.
+    pub fn stage(self, publish: Publish) -> Result<Routed> {
+        let admitted = self.admit_publish(publish, Session::audit_publish);
+        let mut routed = admitted.map_err(|error| self.redact(error))?;
+        let exchanges = self.handle().exchanges();
+        exchanges.require_queue_at_commit(&mut routed);
+        Ok(routed)
+    }
+
+    /// Repeats the access checks of [`Self::stage`], because some depend on the queues' state.
+    pub(super) fn check_staged(self, routed: &Routed) -> Result<()> {
+        self.check_publish(routed.publish(), Session::audit_publish)
+            .and_then(|()| self.check_copies(routed, Session::audit_publish))
+            .map_err(|error| self.redact(error))
     }
 
     /// Reports that a message which the caller published is lost. The message matched no queue
@@ -66,17 +76,31 @@ impl Session {
         publish: Publish,
         failed: impl Fn(&Self, &str, Code),
     ) -> Result<Routed> {
+        self.check_publish(&publish, &failed)?;
+        let routed = self.handle().exchanges().route(publish)?;
+        self.check_copies(&routed, failed)?;
+        Ok(routed)
+    }
+
+    /// Checks the caller's rights on a message's exchange and reply address.
+    #[inline]
+    fn check_publish(&self, publish: &Publish, failed: impl Fn(&Self, &str, Code)) -> Result<()> {
         self.authorize(PublishMessage, OnHost)?;
-        let is_default = publish.exchange.is_default();
-        if !is_default {
+        if !publish.exchange.is_default() {
             self.require_on_exchange(ExchangeRight::Publish, &publish.exchange)
                 .inspect_err(|it| failed(self, publish.exchange.as_str(), it.code))?;
         }
         if let Some(address) = &publish.options.reply_to {
             self.check_reply_to(address)
-                .inspect_err(|it| failed(self, destination(&publish), it.code))?;
+                .inspect_err(|it| failed(self, destination(publish), it.code))?;
         }
-        let routed = self.handle().exchanges().route(publish)?;
+        Ok(())
+    }
+
+    /// Checks that the caller may put a message on the queues that it was routed to.
+    #[inline]
+    fn check_copies(&self, routed: &Routed, failed: impl Fn(&Self, &str, Code)) -> Result<()> {
+        let is_default = routed.publish().exchange.is_default();
         let is_reply = |it: &QueueName| {
             it.as_str().starts_with(DIRECT_REPLY) && self.is_random(it) && !self.can_look_up(it)
         };
@@ -86,10 +110,10 @@ impl Session {
                 .inspect_err(|it| failed(self, queue.as_str(), it.code))?;
         }
         if let Some(key) = &routed.publish().options.idempotency_key {
-            self.check_key_reuse_of_copies(&routed, key)
+            self.check_key_reuse_of_copies(routed, key)
                 .inspect_err(|it| failed(self, destination(routed.publish()), it.code))?;
         }
-        Ok(routed)
+        Ok(())
     }
 
     /// Writes a failed publish to the audit log if the caller was denied access.

@@ -158,8 +158,8 @@ class Session:
     def conflicts_with_transaction(self, kind: str) -> bool:
         """Returns whether the outcome would depend on the steps in which a broker commits.
 
-        RabbitMQ routes a message at its publish, and commits publishes before rejections. oncue
-        does all of this at once.
+        RabbitMQ commits publishes before rejections, and oncue commits both at once. They also
+        differ if a message's queue is declared or deleted before the commit.
         """
         states = [state for client in self.clients for state in client.channels.values()]
         if kind in PLAIN or kind in ("declare_queue", "delete_queue"):
