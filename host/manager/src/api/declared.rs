@@ -278,7 +278,8 @@ impl Declared<'_> {
         let held = subscribers.map(|it| it.held()).unwrap_or_default();
         let unacked = held.len() as u64;
         let has_others = found.messages > 0 || (unacked > 0 && queue.depth() > unacked);
-        if only_if.empty && has_others {
+        let has_unsent = || unacked > 0 && self.shared.consumers.has_unsent_bodies(name);
+        if only_if.empty && (has_others || has_unsent()) {
             let text = format!("queue \"{name}\" is not empty; purge it first");
             return Err(ApiError::new(Code::QueueNotEmpty, text));
         }

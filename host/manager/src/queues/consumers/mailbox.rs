@@ -8,8 +8,9 @@ use std::task::{Context, Poll, Waker};
 
 use oncue_core::canary::canary;
 use oncue_core::declared::Length;
-use oncue_core::message::Message;
+use oncue_core::message::{Body, Message};
 use oncue_core::message_limits::metadata_bytes;
+use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
@@ -301,6 +302,16 @@ impl Mailbox {
     pub(crate) fn has_mail_for(&self, id: ConsumerId) -> bool {
         self.state.lock().mail.iter().any(|mail| match mail {
             Mail::Message(held, ..) => held.consumer.as_ref().is_some_and(|it| it.id == id),
+            Mail::Event(_) => false,
+        })
+    }
+
+    /// Returns whether a waiting message has a body that must still be read from `queue`.
+    pub(super) fn needs_body_from(&self, queue: &QueueName) -> bool {
+        self.state.lock().mail.iter().any(|mail| match mail {
+            Mail::Message(held, message, _) => {
+                matches!(message.body, Body::Stored { .. }) && held.queue() == queue
+            }
             Mail::Event(_) => false,
         })
     }

@@ -99,6 +99,13 @@ impl ConsumerTable {
         own.filter_map(|it| Some(it.1.upgrade()?.held())).sum()
     }
 
+    /// Returns whether a consumer has been assigned a large message of `queue` that is not sent
+    /// yet. Deleting the queue would lose that message, because its body is read at delivery.
+    pub(crate) fn has_unsent_bodies(&self, queue: &QueueName) -> bool {
+        let open = Vec::from_iter(self.mailboxes.lock().values().filter_map(Weak::upgrade));
+        open.iter().any(|it| it.needs_body_from(queue))
+    }
+
     pub(crate) fn get(&self, queue: &QueueName) -> Option<Arc<Subscribers>> {
         self.queues.read().get(queue).cloned()
     }
