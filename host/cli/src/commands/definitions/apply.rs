@@ -61,6 +61,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     for change in &changes {
         screen.line(&escape_line(&line(change)))?;
     }
+    let total = count_definitions(&file);
     let skipped = file.skipped.unwrap_or_default();
     for it in &skipped {
         let line = format!(
@@ -69,7 +70,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         );
         screen.line(&escape_line(&line))?;
     }
-    let mut summary = summary(count_definitions(&file), changed.len(), args.dry_run);
+    let mut summary = summary(total, changed.len(), args.dry_run);
     if !skipped.is_empty() {
         summary.push_str(&format!("; {} not imported (marked !)", skipped.len()));
     }
