@@ -244,7 +244,8 @@ impl Exchanges<'_> {
         mut all: Vec<Routed>,
         putter: Option<String>,
     ) -> Result<Vec<Published>, ApiError> {
-        check_fan_out(&all)?;
+        let mut fan_out = FanOut::default();
+        all.iter().try_for_each(|routed| fan_out.add(routed))?;
         base.refuse_when_busy |= !all.is_empty();
         if self.handle.homes().in_use() {
             let queues = Vec::from_iter(all.iter().flat_map(|it| it.queues.iter().cloned()));
@@ -297,28 +298,41 @@ impl Exchanges<'_> {
         }
     }
 
-    /// Finds the destination queues of each publish.
+    /// Finds the destination queues of each publish. Stops as soon as the fan-out is too large,
+    /// because the lists of destinations could otherwise take gigabytes.
     pub(super) fn route_all(self, publishes: Vec<Publish>) -> Result<Vec<Routed>, ApiError> {
-        let route = |publish| self.shared.route_publish(publish);
-        publishes.into_iter().map(route).collect()
+        let (mut all, mut fan_out) = (Vec::new(), FanOut::default());
+        for publish in publishes {
+            let routed = self.shared.route_publish(publish)?;
+            fan_out.add(&routed)?;
+            all.push(routed);
+        }
+        Ok(all)
     }
 }
 
-/// Fails if the fan-out would create too many copies, or too many bytes, for one unit of work.
-fn check_fan_out(all: &[Routed]) -> Result<(), ApiError> {
-    let (mut extra_copies, mut extra_bytes) = (0, 0);
-    for routed in all {
-        // The caller has bounded the messages themselves, but cannot know their fan-out.
-        extra_copies += routed.queues.len().saturating_sub(1);
-        extra_bytes += routed.bytes() - routed.publish.bytes();
-        if extra_copies > 10 * MAX_UNIT_PUTS || extra_bytes > MAX_FAN_OUT_BYTES {
+/// The additional copies that exchanges make in one unit of work. The caller has bounded the
+/// messages themselves, but cannot know their fan-out.
+#[derive(Default)]
+struct FanOut {
+    copies: usize,
+    bytes: u64,
+}
+
+impl FanOut {
+    /// Counts a message's additional copies. Fails if the total is too large for one unit of work.
+    fn add(&mut self, routed: &Routed) -> Result<(), ApiError> {
+        self.copies += routed.queues.len().saturating_sub(1);
+        self.bytes += routed.bytes() - routed.publish.bytes();
+        let Self { copies, bytes } = *self;
+        if copies > 10 * MAX_UNIT_PUTS || bytes > MAX_FAN_OUT_BYTES {
             let text = format!(
-                "the unit of work is too large, because exchanges would make at least \
-                 {extra_copies} additional copies of the messages, and those copies would \
-                 total {extra_bytes} bytes; commit fewer messages at once"
+                "the unit of work is too large, because exchanges would make at least {copies} \
+                 additional copies of the messages, and those copies would total {bytes} bytes; \
+                 commit fewer messages at once"
             );
             return Err(ApiError::new(Code::UnitTooLarge, text));
         }
+        Ok(())
     }
-    Ok(())
 }

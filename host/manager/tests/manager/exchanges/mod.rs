@@ -378,3 +378,16 @@ fn a_message_that_an_alternate_cannot_keep_raises_an_alarm() {
     assert_eq!(change(&mut rig, RoutingChange::Bind(onward)), Ok(true));
     assert!(!is_reported(&mut rig, 1), "another queue has a copy");
 }
+
+#[test]
+fn routing_stops_once_the_fan_out_of_a_unit_is_too_large() {
+    let rig = &mut Rig::new();
+    subscribe(rig, "billing", "#");
+    subscribe(rig, "audit", "#");
+    let mut all = vec![message("amq.topic", "key", &"x".repeat(1 << 20)); 257];
+    all.push(message("missing", "key", "never routed"));
+    let handle = rig.handle.clone();
+    let exchanges = handle.exchanges();
+    let result = rig.ask(exchanges.commit_publishing(Unit::default(), all, None));
+    assert_eq!(result.unwrap_err().code, Code::UnitTooLarge);
+}
