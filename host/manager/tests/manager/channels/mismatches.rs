@@ -88,6 +88,8 @@ fn a_reset_sets_nothing_aside_while_a_possible_duplicate_is_leased() {
     assert_eq!(again.rig.ask(reset).unwrap_err().code, Code::MessageInUse);
     let nack = handle.leases().nack(token, None, Some(0));
     again.rig.ask(nack).unwrap();
+    // The message is in flight until the end of its retry delay has been committed.
+    again.rig.advance(1);
     assert_eq!(again.reset(SetAside), 1);
 }
 
