@@ -89,7 +89,9 @@ fn a_reset_sets_nothing_aside_while_a_possible_duplicate_is_leased() {
     let nack = handle.leases().nack(token, None, Some(0));
     again.rig.ask(nack).unwrap();
     // The message is in flight until the end of its retry delay has been committed.
-    again.rig.advance(1);
+    // Commits complete in order, so an empty one waits for that.
+    let barrier = again.store.commit(Unit::default());
+    again.rig.ask(barrier).unwrap();
     assert_eq!(again.reset(SetAside), 1);
 }
 
