@@ -258,7 +258,18 @@ fn a_transaction_routes_each_message_at_its_publish(client: &mut Client) {
         client.unbind(queue, "switch", "key").unwrap();
     }
     client.delete_exchange("switch", false).unwrap();
+    for queue in ["passing", "early"] {
+        client.declare(queue, Kind::Exclusive).unwrap();
+        client.bind(queue, "amq.direct", "staged").unwrap();
+    }
+    client.publish("amq.direct", "staged", &Properties::default(), "routed");
+    client.put("latecomer", "unroutable");
+    client.declare("latecomer", Kind::Durable).unwrap();
+    client.bind("latecomer", "amq.direct", "staged").unwrap();
+    client.delete("passing", [false, false]).unwrap();
     client.commit().unwrap();
+    assert_eq!(client.ready("latecomer"), 0);
+    assert_eq!(client.drain("early"), ["routed"]);
     assert_eq!(client.drain("blue"), ["blue"]);
     assert_eq!(client.drain("green"), ["green"]);
 }
@@ -266,6 +277,8 @@ fn a_transaction_routes_each_message_at_its_publish(client: &mut Client) {
 fn a_commit_fails_if_a_message_has_lost_its_queue(client: &mut Client) {
     client.declare("input", Kind::Durable).unwrap();
     client.put("input", "order");
+    client.declare("tap", Kind::Exclusive).unwrap();
+    client.bind("tap", "amq.direct", "output").unwrap();
     for exchange in ["", "amq.direct"] {
         client.declare("output", Kind::Durable).unwrap();
         client.bind("output", "amq.direct", "output").unwrap();

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::amqp::names::DIRECT_REPLY;
-use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Put, Receipt, Unit};
@@ -28,23 +27,6 @@ pub(super) struct Verdict {
     /// A destination queue that rejected the published message because it had reached its AMQP
     /// length limit.
     pub(super) rejected_by: Option<QueueName>,
-}
-
-impl Verdict {
-    /// Fails if the message needs a queue, and all of its queues were deleted after it was routed.
-    pub(super) fn check_queue_left(&self, routed: &Routed) -> Result<(), ApiError> {
-        // The queues that the default exchange names stay listed after their deletion.
-        let is_unroutable = match routed.publish.exchange.is_default() {
-            true => self.copies == 0,
-            false => routed.queues.is_empty(),
-        };
-        if routed.needs_queue && is_unroutable && routed.dropped.is_empty() {
-            let text = "the transaction was rolled back, because every destination queue of one \
-                of its messages was deleted; restore the queues and repeat the transaction";
-            return Err(ApiError::new(Code::UnknownQueue, text));
-        }
-        Ok(())
-    }
 }
 
 /// The tracing data for putting a published message on one queue: the queue's name, the message's
@@ -73,7 +55,7 @@ pub(super) struct Copies {
 
 impl Copies {
     /// Adds one put to `unit` for each queue that the message was routed to. If one of them has
-    /// been deleted since then, the message is routed again.
+    /// been deleted since then, the destinations are updated first.
     ///
     /// # Errors
     /// The reason why one of the queues refuses the message. No copy is added then.
@@ -104,7 +86,7 @@ impl Copies {
         }
         for (mut put, queue, traced) in self.built.drain(..) {
             match shared.admit(&queue, &mut put, &mut self.reservations) {
-                Admission::Missing if routed.publish.exchange.is_default() => {}
+                Admission::Missing if routed.is_resolved_at_commit() => {}
                 Admission::OverShare if routed.publish.exchange.is_default() => {
                     verdict.rejected_by = Some(queue.name.clone());
                 }
@@ -144,7 +126,7 @@ impl Copies {
                 let built = self.build(handle, routed, queue, putter);
                 built.map_err(|error| refused_by(routed, queue, error))?;
             }
-            if self.built.len() == count && !routed.publish.exchange.is_default() {
+            if self.built.len() == count && !routed.is_resolved_at_commit() {
                 return Ok(false);
             }
         }

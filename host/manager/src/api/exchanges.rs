@@ -197,14 +197,14 @@ impl Exchanges<'_> {
         routed.map_err(|error| self.refusal(error))
     }
 
-    /// Makes a message's transaction fail if the queues that the message reaches now are all
-    /// deleted before the commit. Exclusive queues do not count, because a subscriber or requester
-    /// that disconnects must not fail another client's transaction.
-    pub fn require_queue_at_commit(self, routed: &mut Routed) {
-        let live = routed.queues.iter().filter(|it| self.shared.may_exist(it));
-        routed.needs_queue = live
-            .filter_map(|it| self.shared.queue_state(it))
-            .any(|queue| queue.declaration().is_none_or(|it| !it.exclusive));
+    /// Fixes the destinations of a transaction's message. The commit fails if one of them is
+    /// deleted in the meantime, unless that queue is exclusive.
+    ///
+    /// # Errors
+    /// `unknown-exchange`, `fan-out-too-large`.
+    pub fn pin_destinations(self, routed: &mut Routed) -> Result<(), ApiError> {
+        let pinned = self.shared.pin_destinations(routed);
+        pinned.map_err(|error| self.refusal(error))
     }
 
     /// Records that a published message matched no queue and was silently dropped. Do not call it
@@ -268,7 +268,6 @@ impl Exchanges<'_> {
                         ApiError::new(Code::QueueFull, text),
                     ));
                 }
-                verdict.check_queue_left(routed)?;
                 verdicts.push(verdict);
             }
             match copies.commit(self.handle, unit).await {

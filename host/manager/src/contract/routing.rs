@@ -65,11 +65,17 @@ pub struct Routed {
     pub(crate) queue_serial: u64,
     /// Whether the exchange had an alternate at the time of routing.
     pub(crate) has_alternate: bool,
-    /// Whether the message's transaction fails if no destination queue is left at the commit.
-    pub(crate) needs_queue: bool,
+    /// The number of non-exclusive destination queues, if the message is staged in a transaction.
+    /// A staged message is never routed again, and its commit fails if one of those queues is gone.
+    pub(crate) required_queues: Option<u16>,
 }
 
 impl Routed {
+    /// Returns whether the destinations are only names, which are looked up at the commit.
+    pub(crate) fn is_resolved_at_commit(&self) -> bool {
+        self.publish.exchange.is_default() && self.required_queues.is_none()
+    }
+
     /// Returns the message.
     #[must_use]
     pub fn publish(&self) -> &Publish {

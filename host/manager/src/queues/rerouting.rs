@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
+use oncue_core::code::Code;
 use oncue_core::exchange::{
     Destination, ExchangeName, ExchangeTable, Headers, Hop, MessageHeaders, RoutingError,
 };
@@ -20,23 +21,57 @@ use crate::contract::routing::{Publish, Routed};
 impl ManagerState {
     /// Returns whether `queue` is still the same queue that the message was routed to. A queue that
     /// was deleted and created again does not qualify, because it lacks the old bindings. The
-    /// exception is a publish to the default exchange, which needs no binding.
+    /// exception is a publish to the default exchange outside a transaction.
     pub(crate) fn is_still_routed(&self, routed: &Routed, queue: &QueueName) -> bool {
         let is_same = || {
             self.look_up(queue, |it| {
                 !it.is_deleting()
                     && (it.serial.load(Ordering::SeqCst) <= routed.queue_serial
-                        || routed.publish.exchange.is_default())
+                        || routed.is_resolved_at_commit())
             })
         };
         queue.is_remote() || is_same() == Some(true)
     }
 
-    /// Routes a message again after some of its destination queues were deleted. Removes those
-    /// queues, and adds any queues that the message reaches now, such as through an alternate
-    /// exchange.
+    /// Fixes the destinations of a transaction's message to the queues that exist now.
     ///
     /// # Errors
+    /// Same as [`Self::route_again`].
+    pub(crate) fn pin_destinations(&self, routed: &mut Routed) -> Result<(), ApiError> {
+        loop {
+            routed.required_queues = Some(self.count_required(routed));
+            if routed
+                .queues
+                .iter()
+                .all(|it| self.is_still_routed(routed, it))
+            {
+                return Ok(());
+            }
+            routed.required_queues = None;
+            self.route_again(routed)?;
+        }
+    }
+
+    /// Counts a message's remaining destinations. Exclusive queues do not count, because a
+    /// subscriber or requester that disconnects must not fail another client's transaction.
+    fn count_required(&self, routed: &Routed) -> u16 {
+        let is_required = |queue: &QueueName| {
+            let is_shared = self.look_up(queue, |state| {
+                state.declaration().is_none_or(|it| !it.exclusive)
+            });
+            (queue.is_remote() || is_shared == Some(true)) && self.is_still_routed(routed, queue)
+        };
+        let dropped = routed.dropped.iter().map(|it| &it.0);
+        let all = routed.queues.iter().chain(dropped);
+        u16::try_from(all.filter(|it| is_required(it)).count()).unwrap_or(u16::MAX)
+    }
+
+    /// Removes deleted queues from a message's destinations. Outside a transaction, the message
+    /// then follows the current bindings, such as to an alternate exchange, provided that they
+    /// still lead to all of its remaining queues.
+    ///
+    /// # Errors
+    /// `unknown-queue` if a transaction's message has lost a non-exclusive queue. Otherwise
     /// `fan-out-too-large`, or `unknown-exchange` if no queue is left and the exchange, which had
     /// an alternate exchange, has been deleted too.
     #[cold]
@@ -45,14 +80,26 @@ impl ManagerState {
         let serial = self.queue_serial.load(Ordering::SeqCst);
         let mut queues = routed.queues.clone();
         queues.retain(|it| self.is_still_routed(routed, it));
+        if let Some(required) = routed.required_queues {
+            drop(table);
+            routed.queues = queues;
+            if self.count_required(routed) < required {
+                let text = "the transaction was rolled back, because a destination queue of one \
+                    of its messages was deleted; restore the queue and repeat the transaction";
+                return Err(ApiError::new(Code::UnknownQueue, text));
+            }
+            return Ok(());
+        }
         let exchange = &routed.publish.exchange;
         if !exchange.is_default() {
             let is_live = |it: &QueueName| !routed.missing.contains(it) && self.may_exist(it);
             let reached = resolve_publish(&table, &routed.publish, &is_live, &mut |_| {});
             let is_dropped = |queue: &QueueName| routed.dropped.iter().any(|it| it.0 == *queue);
-            queues.extend(reached.into_iter().filter(|it| !is_dropped(it)));
-            queues.sort_unstable();
-            queues.dedup();
+            // A mix of old and new routes could reach queues that were never bound together.
+            if queues.iter().all(|it| reached.binary_search(it).is_ok()) {
+                queues = reached;
+                queues.retain(|it| !is_dropped(it));
+            }
         }
         if queues.is_empty() && routed.has_alternate && table.get(exchange).is_none() {
             return Err(RoutingError::Unknown(exchange.clone()).into());

@@ -115,7 +115,7 @@ impl ManagerState {
             missing: Vec::new(),
             queue_serial,
             has_alternate,
-            needs_queue: false,
+            required_queues: None,
         };
         self.limit_fan_out(&mut routed)?;
         Ok(routed)

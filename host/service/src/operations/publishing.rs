@@ -40,8 +40,8 @@ impl Exchanges<'_> {
     pub fn stage(self, publish: Publish) -> Result<Routed> {
         let admitted = self.admit_publish(publish, Session::audit_publish);
         let mut routed = admitted.map_err(|error| self.redact(error))?;
-        let exchanges = self.handle().exchanges();
-        exchanges.require_queue_at_commit(&mut routed);
+        let pinned = self.handle().exchanges().pin_destinations(&mut routed);
+        pinned.map_err(|error| self.redact(error))?;
         Ok(routed)
     }
 

@@ -159,7 +159,7 @@ class Session:
         """Returns whether the outcome would depend on the steps in which a broker commits.
 
         RabbitMQ commits publishes before rejections, and oncue commits both at once. They also
-        differ if a message's queue is declared or deleted before the commit.
+        differ if a message's queue is deleted before the commit.
         """
         states = [state for client in self.clients for state in client.channels.values()]
         if kind in PLAIN or kind in ("declare_queue", "delete_queue"):

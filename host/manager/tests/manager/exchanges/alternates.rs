@@ -83,6 +83,22 @@ fn a_waiting_message_does_not_reach_a_new_queue_of_the_same_name() {
 }
 
 #[test]
+fn a_waiting_message_does_not_follow_both_old_and_new_bindings() {
+    let (mut rig, store) = Rig::faulty();
+    set_up(&mut rig);
+    crate::declared::declare(&mut rig, "old", &[]);
+    let old = Binding::new(exchange("front"), Destination::Queue(name("old")), "k");
+    assert_eq!(change(&mut rig, RoutingChange::Bind(old.clone())), Ok(true));
+    let routed = rig.handle.exchanges().route(message("front", "k", "a"));
+    assert_eq!(change(&mut rig, RoutingChange::Unbind(old)), Ok(true));
+    store.refuse_commit(CommitError::UnknownQueue(name("q")));
+    let mut publisher = rig.handle.exchanges().publisher(None);
+    publisher.push(routed.unwrap());
+    assert_eq!(poll(&mut rig, &mut publisher), ["1"]);
+    assert_eq!((rig.depth("old"), rig.depth("kept")), (1, 0));
+}
+
+#[test]
 fn alternates_that_lead_to_no_queue_raise_an_alarm() {
     for source in ["one", "front"] {
         let rig = &mut Rig::new();
