@@ -161,6 +161,24 @@ fn a_quorum_queue_counts_deliveries(client: &mut Client) {
     assert_eq!(again.properties.header("x-delivery-count"), Field::Int(1));
     client.nack(2, [false, true]);
     assert_eq!(client.get("quorum", false), Ok(None));
+
+    let [kind, limit] = quorum;
+    let retrying = [kind, limit, ("x-dead-letter-exchange", "".into())];
+    client
+        .declare_with("retrying", Kind::Durable, &retrying)
+        .unwrap();
+    client.put("retrying", "poison");
+    let mut delivery = client.get("retrying", false).unwrap().unwrap();
+    for count in 1..=3 {
+        client.nack(delivery.tag, [false, false]);
+        delivery = client.get("retrying", false).unwrap().unwrap();
+        assert!(delivery.redelivered);
+        assert_eq!(
+            delivery.properties.header("x-delivery-count"),
+            Field::Int(count)
+        );
+    }
+    client.ack(delivery.tag, false);
 }
 
 fn mistakes_get_their_reply_codes(client: &mut Client) {

@@ -259,12 +259,13 @@ impl Receiver {
             consumer.delivered.fetch_add(1, Ordering::Relaxed);
         }
         show_own_expiry(&mut message.header, |it| held.is_queue_lifetime(it));
+        let delivery_count = held.delivery_count(shared, &message.header);
         let delivery = Delivery {
             tag: self.last_tag,
             consumer: held.consumer.as_ref().map(|it| it.id),
             queue: held.queue().clone(),
-            redelivered: held.is_redelivered(),
-            delivery_count: held.delivery_count(),
+            redelivered: held.is_redelivered() || delivery_count > 0,
+            delivery_count,
             message: shared.to_wall(message),
         };
         if auto_ack {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use oncue_core::backout::Trouble;
 use oncue_core::declared::{DeathReason, QueueKind};
-use oncue_core::message::{Attempts, Message};
+use oncue_core::message::{Attempts, Header, Message};
 use oncue_core::unit_of_work::{Disposition, Unit};
 use oncue_store::StoreError;
 
@@ -94,8 +94,12 @@ impl Held {
     }
 
     /// Returns the number of earlier deliveries. Only a quorum queue counts them.
-    pub(crate) fn delivery_count(&self) -> u32 {
+    ///
+    /// As on RabbitMQ, a dead letter reports its earlier rejections until it is first returned to
+    /// this queue. They do not count towards the delivery limit.
+    pub(crate) fn delivery_count(&self, shared: &ManagerState, header: &Header) -> u32 {
         match self.is_on_quorum_queue() {
+            true if self.attempts.backout_count == 0 => shared.quorum_rejections(header),
             true => self.attempts.backout_count,
             false => 0,
         }

@@ -46,6 +46,26 @@ fn is_death_header(name: &str) -> bool {
 }
 
 impl ManagerState {
+    /// Returns how often consumers of quorum queues have rejected a dead letter, according to its
+    /// `x-death` header. Queues that no longer exist here are not counted.
+    pub(crate) fn quorum_rejections(&self, header: &Header) -> u32 {
+        let is_genuine = (header.put_by.as_ref()).is_some_and(|by| by.starts_with(PUT_BY_QUEUE));
+        let letter = header.amqp.as_ref().filter(|_| is_genuine);
+        let Some(FieldValue::Array(history)) = letter.and_then(|it| it.header("x-death")) else {
+            return 0;
+        };
+        let counts = history.iter().filter_map(|entry| {
+            let FieldValue::Table(entry) = entry else {
+                return None;
+            };
+            let name = QueueName::from_amqp(entry.get("queue")?.as_str()?).ok()?;
+            let is_rejection = entry.get("reason")?.as_str()? == DeathReason::Rejected.as_str();
+            let count = u32::try_from(entry.get("count")?.as_int()?).ok()?;
+            (is_rejection && self.queue_state(&name)?.is_quorum()).then_some(count)
+        });
+        counts.fold(0, u32::saturating_add)
+    }
+
     /// Dead-letters a message that a client-declared queue discards, for example because it was
     /// rejected or expired. Adds the resulting puts, if any, to `unit` and counts the discard.
     ///
