@@ -23,6 +23,7 @@ fn every_publish_is_stored_in_order_or_reported() {
     a_transaction_is_all_or_nothing(&mut connect(), &host);
     a_transaction_routes_each_message_at_its_publish(&mut connect());
     a_commit_fails_if_a_message_has_lost_its_queue(&mut connect());
+    a_transactions_dead_letters_follow_its_publishes(&mut connect());
     a_direct_reply_reaches_its_requester(&mut connect(), &mut connect());
 
     let client = &mut connect();
@@ -297,6 +298,24 @@ fn a_commit_fails_if_a_message_has_lost_its_queue(client: &mut Client) {
     client.put("output", "already unroutable");
     client.delete("requester", [false, false]).unwrap();
     client.commit().unwrap();
+}
+
+fn a_transactions_dead_letters_follow_its_publishes(client: &mut Client) {
+    let arguments = [
+        ("x-dead-letter-exchange", "".into()),
+        ("x-dead-letter-routing-key", "failures".into()),
+    ];
+    client
+        .declare_with("failing", Kind::Durable, &arguments)
+        .unwrap();
+    client.declare("failures", Kind::Durable).unwrap();
+    client.put("failing", "rejected");
+    let tag = client.get("failing", false).unwrap().unwrap().tag;
+    client.tx_select().unwrap();
+    client.put("failures", "published");
+    client.nack(tag, [false, false]);
+    client.commit().unwrap();
+    assert_eq!(client.drain("failures"), ["published", "rejected"]);
 }
 
 fn a_direct_reply_reaches_its_requester(requester: &mut Client, responder: &mut Client) {

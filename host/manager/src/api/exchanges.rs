@@ -251,6 +251,11 @@ impl Exchanges<'_> {
             let queues = Vec::from_iter(all.iter().flat_map(|it| it.queues.iter().cloned()));
             self.handle.homes().wait_for_switch(&queues).await;
         }
+        // The puts that accompany a transaction's settlements are its dead letters.
+        let mut dead_letters = match base.settles.is_empty() {
+            true => Vec::new(),
+            false => std::mem::take(&mut base.puts),
+        };
         loop {
             let (mut unit, mut copies, mut verdicts) =
                 (base.clone(), Copies::default(), Vec::new());
@@ -269,6 +274,11 @@ impl Exchanges<'_> {
                     ));
                 }
                 verdicts.push(verdict);
+            }
+            // A queue orders its messages by id, and dead letters must follow the publishes.
+            for letter in &mut dead_letters {
+                letter.header.id = self.shared.store.next_id();
+                unit.puts.push(letter.clone());
             }
             match copies.commit(self.handle, unit).await {
                 Ok(repeated) => {
