@@ -193,6 +193,23 @@ impl Publication {
         }
     }
 
+    /// Returns the routing key, followed by the keys in the headers [`CC`] and [`BCC`].
+    #[must_use]
+    pub fn all_routing_keys(&self) -> Vec<String> {
+        let mut keys = vec![self.routing_key().to_owned()];
+        for name in [CC, BCC] {
+            if let Some(FieldValue::Array(items)) = self.header(name) {
+                keys.extend(
+                    items
+                        .iter()
+                        .filter_map(FieldValue::as_str)
+                        .map(str::to_owned),
+                );
+            }
+        }
+        keys
+    }
+
     /// Returns the publication without the header [`BCC`].
     #[must_use]
     pub fn without_bcc(self) -> Self {

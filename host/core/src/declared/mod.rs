@@ -218,6 +218,13 @@ impl Declaration {
         }
     }
 
+    /// Returns the queue's dead-letter exchange if dead letters keep their own routing keys.
+    #[must_use]
+    pub fn exchange_for_own_keys(&self) -> Option<&str> {
+        let exchange = self.arguments.dead_letter_exchange.as_deref();
+        exchange.filter(|_| self.arguments.dead_letter_routing_key.is_none())
+    }
+
     /// Returns the attributes with which the queue is created.
     #[must_use]
     pub fn attributes(&self) -> QueuePatch {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use oncue_core::amqp::{BCC, CC, Publication};
 use oncue_core::canary::canary;
 use oncue_core::channel::envelope;
 use oncue_core::code::Code;
@@ -172,6 +173,9 @@ impl<'a> Arrivals<'a> {
             .reply_to
             .map(|queue| shared.name_here(&queue, self.from));
         crate::queues::reply_addresses::localize_reply_address(&mut options);
+        if let Some(publication) = options.amqp.take() {
+            options.amqp = self.with_permitted_keys(publication, &shared.localized(&carried.to));
+        }
         if options.uses_amqp() {
             shared.require_amqp()?;
         }
@@ -207,6 +211,31 @@ impl<'a> Arrivals<'a> {
             faults
         });
         Ok((put, faults))
+    }
+
+    /// Addresses a message to its destination `to` if its routing keys name a queue that the sender
+    /// may not transfer to. Otherwise dead-lettering could deliver the message to that queue.
+    /// Returns `None` if the name of `to` is too long for a routing key.
+    #[cold]
+    fn with_permitted_keys(&self, sent: Publication, to: &QueueName) -> Option<Publication> {
+        let routes_by_name = self.shared.queue_state(to).is_some_and(|queue| {
+            queue
+                .declaration()
+                .is_some_and(|it| it.exchange_for_own_keys() == Some(""))
+        });
+        let is_allowed = |key: &String| {
+            QueueName::from_amqp_address(key)
+                .is_some_and(|it| self.rights.queues.has(&self.shared.localized(&it)))
+        };
+        let names_queues = sent.exchange().is_empty() || routes_by_name;
+        if !names_queues || sent.all_routing_keys().iter().all(is_allowed) {
+            return Some(sent);
+        }
+        let copy = sent.with_route("", &to.local().to_amqp()).ok()?;
+        Some(match copy.has_properties() {
+            true => copy.with_headers(&[(CC, None), (BCC, None)]),
+            false => copy,
+        })
     }
 
     /// Returns the source queue to record for a dead letter that was received over a channel.

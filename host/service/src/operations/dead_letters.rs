@@ -166,6 +166,11 @@ impl DeadLetters<'_> {
             for letter in &letters {
                 self.require(Right::Put, &letter.record.queue)?;
                 self.check_exchange_of(letter)?;
+                if let Some(publication) = &letter.options.amqp {
+                    for to in [queue, &letter.record.queue] {
+                        self.messages().check_routing_keys(publication, to)?;
+                    }
+                }
                 if let Some(address) = &letter.options.reply_to {
                     self.check_reply_to(address)?;
                 }

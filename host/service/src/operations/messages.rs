@@ -6,18 +6,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_access::audit::Entry;
 use oncue_access::identity::{ExchangeRight, Identity, Right};
+use oncue_core::amqp::Publication;
 use oncue_core::code::Code;
+use oncue_core::declared::Declaration;
 use oncue_core::exchange::ExchangeName;
 use oncue_core::message::{Body, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::PutAnswer;
-use oncue_manager::Handle;
 use oncue_manager::api::{
     Browsed, Edit, Lineage, MessageState, OriginalAction, Repeatable, Search, SearchPage,
     resend_target,
 };
 use oncue_manager::contract::failures::LastFailure;
 use oncue_manager::contract::port::PutRequest;
+use oncue_manager::{ApiError, Handle};
 
 use super::facet::facet;
 use crate::error::{Result, internal};
@@ -26,6 +28,16 @@ use crate::redaction;
 use crate::session::Subject::*;
 
 facet!(Messages, messages, "messages");
+
+/// Returns whether an edit changes more than where and when the message is delivered.
+fn changes_content(edit: &Edit) -> bool {
+    edit.body.is_some()
+        || !edit.unset.is_empty()
+        || !edit.options.properties.is_empty()
+        || edit.options.content_type.is_some()
+        || edit.options.correlation_id.is_some()
+        || edit.options.reply_to.is_some()
+}
 
 /// Reads the body of a message that another operation returned. It checks no rights, because that
 /// operation was already authorised.
@@ -311,17 +323,51 @@ impl Messages<'_> {
     /// because they repair messages.
     fn check_exchange_of_edit(self, original: &Message, edit: &Edit) -> Result<()> {
         let name = original.header.amqp.as_ref().map_or("", |it| it.exchange());
-        let changes_content = edit.body.is_some()
-            || !edit.unset.is_empty()
-            || !edit.options.properties.is_empty()
-            || edit.options.content_type.is_some()
-            || edit.options.correlation_id.is_some()
-            || edit.options.reply_to.is_some();
-        if name.is_empty() || !changes_content || self.identity().role.gives(Right::Operate) {
+        if name.is_empty() || !changes_content(edit) || self.identity().role.gives(Right::Operate) {
             return Ok(());
         }
         let exchange = ExchangeName::new(name).map_err(|_| internal())?;
         self.require_on_exchange(ExchangeRight::Publish, &exchange)
+    }
+
+    /// Checks that the caller may store a message with the routing keys of `publication` on the
+    /// queue `to`. Dead-lettering routes by those keys later, without checking any rights.
+    pub(super) fn check_routing_keys(
+        self,
+        publication: &Publication,
+        to: &QueueName,
+    ) -> Result<()> {
+        let declaration = self.handle().declared().declaration(to);
+        let next = declaration
+            .as_ref()
+            .and_then(Declaration::exchange_for_own_keys);
+        match (publication.exchange(), next) {
+            ("", _) | (_, Some("")) => self.check_keys_as_queues(publication, to),
+            (_, Some(name)) if !self.identity().role.gives(Right::Operate) => {
+                let exchange = ExchangeName::new(name).map_err(|_| internal())?;
+                self.require_on_exchange(ExchangeRight::Publish, &exchange)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the right `put` on every queue other than `to` that a routing key names. The error
+    /// omits the key, because `BCC` keys are hidden.
+    fn check_keys_as_queues(self, publication: &Publication, to: &QueueName) -> Result<()> {
+        let is_allowed = |key: &String| match QueueName::from_amqp_address(key) {
+            Some(queue) => queue == to.local() || self.require(Right::Put, &queue).is_ok(),
+            None => self.require_everywhere(Right::Put).is_ok(),
+        };
+        if publication.all_routing_keys().iter().all(is_allowed) {
+            return Ok(());
+        }
+        let text = format!(
+            "token \"{token}\" lacks the right \"put\" on a queue that the message's routing key, \
+             CC or BCC names, and dead-lettering could deliver the message there; ask an \
+             administrator for a token that has the right, or put a new message",
+            token = self.identity().name
+        );
+        Err(ApiError::new(Code::NotPermitted, text))
     }
 
     async fn put_copy(
@@ -340,6 +386,7 @@ impl Messages<'_> {
             edit.to.as_ref().unwrap_or(resend_target(queue, &original)),
         )?;
         self.check_exchange_of_edit(&original, &edit)?;
+        let is_edited = changes_content(&edit);
         // A body that is read from the store takes memory as one that is sent does.
         let limits = self.limits();
         let mut memory = limits.bodies.share(self.holder());
@@ -351,6 +398,11 @@ impl Messages<'_> {
         let copy = self
             .blocking(move |it| it.messages().copy_of(&name, &source, edit))
             .await?;
+        if let Some(publication) = &copy.options.amqp
+            && (is_edited || copy.queue != *resend_target(queue, &original))
+        {
+            self.check_routing_keys(publication, &copy.queue)?;
+        }
         self.check_reply_to_of(&copy)?;
         if let Some(key) = &copy.options.idempotency_key {
             self.check_key_reuse_here(&copy, key)?;
