@@ -293,6 +293,20 @@ fn a_consumer_that_was_not_reading_gets_its_large_messages_before_its_cancellati
     busy.cancel("c");
     assert_eq!(busy.sync().expect("an open channel").len(), 10);
     assert_eq!(sender.delete("q", [false, true]), Ok(0));
+
+    let mut stalled = Client::connect(&address);
+    stalled
+        .declare_with("q", Kind::Durable, &limit)
+        .expect("a queue");
+    stalled
+        .consume("q", "c", [false, false])
+        .expect("a consumer");
+    for _ in 0..10 {
+        sender.put("q", &"x".repeat(2_000_000));
+    }
+    assert_eq!(sender.ready("q"), 0);
+    let unsent = sender.delete("q", [false, false]).expect("a deletion");
+    assert!((1..=10).contains(&unsent), "{unsent}");
 }
 
 #[test]

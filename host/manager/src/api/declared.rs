@@ -241,7 +241,7 @@ impl Declared<'_> {
     }
 
     /// Deletes a queue with its messages, and cancels its consumers. Returns the number of ready
-    /// messages, or 0 if the queue is missing.
+    /// messages and unsent large messages, or 0 if the queue is missing.
     ///
     /// # Errors
     /// `queue-locked`, `queue-in-use`, `queue-not-empty`, `reserved-name`, `home-elsewhere`,
@@ -278,8 +278,11 @@ impl Declared<'_> {
         let held = subscribers.map(|it| it.held()).unwrap_or_default();
         let unacked = held.len() as u64;
         let has_others = found.messages > 0 || (unacked > 0 && queue.depth() > unacked);
-        let has_unsent = || unacked > 0 && self.shared.consumers.has_unsent_bodies(name);
-        if only_if.empty && (has_others || has_unsent()) {
+        let unsent = match unacked {
+            0 => 0,
+            _ => self.shared.consumers.unsent_bodies(name),
+        };
+        if only_if.empty && (has_others || unsent > 0) {
             let text = format!("queue \"{name}\" is not empty; purge it first");
             return Err(ApiError::new(Code::QueueNotEmpty, text));
         }
@@ -301,7 +304,7 @@ impl Declared<'_> {
         }
         match deleted {
             Err(error) if error.code != Code::UnknownQueue => Err(error),
-            _ => Ok(found.messages),
+            _ => Ok(found.messages + unsent),
         }
     }
 

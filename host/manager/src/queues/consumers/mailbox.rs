@@ -306,14 +306,15 @@ impl Mailbox {
         })
     }
 
-    /// Returns whether a waiting message has a body that must still be read from `queue`.
-    pub(super) fn needs_body_from(&self, queue: &QueueName) -> bool {
-        self.state.lock().mail.iter().any(|mail| match mail {
+    /// Counts the waiting messages whose bodies must still be read from `queue`.
+    pub(super) fn unsent_bodies(&self, queue: &QueueName) -> u64 {
+        let needs_body = |mail: &&Mail| match mail {
             Mail::Message(held, message, _) => {
                 matches!(message.body, Body::Stored { .. }) && held.queue() == queue
             }
             Mail::Event(_) => false,
-        })
+        };
+        self.state.lock().mail.iter().filter(needs_body).count() as u64
     }
 
     /// Refuses further events, and returns the messages that the client never received.

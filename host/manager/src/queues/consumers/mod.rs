@@ -99,11 +99,11 @@ impl ConsumerTable {
         own.filter_map(|it| Some(it.1.upgrade()?.held())).sum()
     }
 
-    /// Returns whether a consumer has been assigned a large message of `queue` that is not sent
-    /// yet. Deleting the queue would lose that message, because its body is read at delivery.
-    pub(crate) fn has_unsent_bodies(&self, queue: &QueueName) -> bool {
+    /// Counts the large messages of `queue` that are assigned to consumers but not sent yet.
+    /// Deleting the queue discards them, because their bodies are read at delivery.
+    pub(crate) fn unsent_bodies(&self, queue: &QueueName) -> u64 {
         let open = Vec::from_iter(self.mailboxes.lock().values().filter_map(Weak::upgrade));
-        open.iter().any(|it| it.needs_body_from(queue))
+        open.iter().map(|it| it.unsent_bodies(queue)).sum()
     }
 
     pub(crate) fn get(&self, queue: &QueueName) -> Option<Arc<Subscribers>> {
