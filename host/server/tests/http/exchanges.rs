@@ -272,6 +272,7 @@ async fn a_subscriber_cannot_bind_a_queue_with_limits_or_add_them_later() {
         (app, bindings, binding("own"), 404),
         (app, sets, defined, 403),
         (app, sets, altered, 403),
+        (app, sets, unbound.clone(), 403),
         (&admin, sets, unbound, 200),
         (app, bindings, binding("own3"), 403),
         (app, sets, plain, 200),

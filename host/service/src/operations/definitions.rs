@@ -268,6 +268,18 @@ impl Definitions<'_> {
                 .check_dead_lettering(&declaration.arguments)?;
             self.check_diversion(queue, &declaration.arguments)?;
         }
+        // Changes to existing declared queues are checked later, once it is known what changes.
+        for (queue, patch) in &set.queues {
+            if topology.declared.contains_key(queue)
+                && self.handle().declared().declaration(queue).is_none()
+                && let Raw::Table(attributes) = patch.to_raw()
+                && let Some((name, _)) = attributes
+                    .iter()
+                    .find(|(name, _)| REFUSING_ATTRIBUTES.contains(&name.as_str()))
+            {
+                self.check_restriction(queue, name)?;
+            }
+        }
         let patches = set.queues.iter().filter(|(_, patch)| can_restrict(patch));
         let restricted = BTreeSet::from_iter(patches.map(|(queue, _)| queue));
         for binding in &topology.bindings {
@@ -284,6 +296,19 @@ impl Definitions<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the caller may change one of the [`REFUSING_ATTRIBUTES`] of a declared queue.
+    fn check_restriction(self, queue: &QueueName, attribute: &str) -> Result<()> {
+        self.require_everywhere(Right::Define).map_err(|error| {
+            let text = format!(
+                "token \"{token}\" may not change \"{attribute}\" of declared queue \"{queue}\", \
+                 because that could make other clients' publishes fail; ask an operator, or use \
+                 a token created with --define '*'",
+                token = self.identity().name
+            );
+            ApiError::new(error.code, text)
+        })
     }
 
     fn check_patch(self, queue: &QueueName, patch: &QueuePatch) -> Result<()> {
@@ -357,7 +382,7 @@ impl Definitions<'_> {
             _ if REFUSING_ATTRIBUTES.contains(&attribute)
                 && self.handle().declared().declaration(queue).is_some() =>
             {
-                self.require_everywhere(Right::Define)
+                self.check_restriction(queue, attribute)
             }
             (_, Raw::Null) => Ok(()),
             (_, Raw::Text(text)) if text.is_empty() => Ok(()),
