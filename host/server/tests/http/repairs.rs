@@ -555,3 +555,39 @@ async fn browsing_all_ordinary_queues_confirms_no_guess_at_a_dead_letter() {
     let counts = host.json(&made[2], "POST", path, guess).await;
     assert_eq!(counts.is(200).json()["imported"], 1);
 }
+
+#[tokio::test]
+async fn copies_and_imports_need_the_right_to_put_where_their_routing_keys_lead() {
+    let (guarded, admin, made) =
+        Guarded::with(&[("ops", Role::Operator, grants(&["a", "retry"], &[], &[]))]).await;
+    let set = json!({"declared": {"retry": {"x-dead-letter-exchange": ""}}});
+    guarded
+        .json(&admin, "POST", "/v1/definitions", set)
+        .await
+        .is(200);
+    for (index, (key, imported, resent)) in
+        [("b", 403, 403), ("a", 200, 201)].into_iter().enumerate()
+    {
+        let record = json!({"reason": "rejected", "queue": "a"});
+        let (id, amqp) = (
+            format!("00c0ffee000000000000004{index}"),
+            format!("%00%01{key}%00%00"),
+        );
+        let body =
+            json!({"messages": [{"id": id, "body": "x", "amqp": amqp, "dead-letter": record}]});
+        for (token, status) in [(&made[0], imported), (&admin, 200)] {
+            guarded
+                .json(token, "POST", "/v1/queues/a/import", body.clone())
+                .await
+                .is(status);
+        }
+        let page = guarded
+            .call(&admin, "GET", "/v1/queues/a/messages")
+            .await
+            .json();
+        let id = page["messages"][index]["id"].as_str().expect("an id");
+        let path = format!("/v1/queues/a/messages/{id}/resend");
+        let edit = json!({"to": "retry", "body": "edited"});
+        guarded.json(&made[0], "POST", &path, edit).await.is(resent);
+    }
+}

@@ -1,5 +1,6 @@
 //! AMQP properties on their way through a channel, a restart, a redrive and a backup.
 
+use oncue_core::amqp::{FieldValue, Publication};
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::message::DeadLetterReason;
 use oncue_manager::contract::link::decode;
@@ -124,5 +125,26 @@ fn an_amqp_reply_address_names_the_same_queue_after_a_channel() {
         paris.send_to(&mut berlin);
         let arrived = only_header(&berlin.rig, "orders").amqp;
         assert_eq!(arrived, published(Some(received)).amqp, "{sent}");
+    }
+}
+
+#[test]
+fn a_sender_cannot_store_routing_keys_of_queues_that_it_may_not_transfer_to() {
+    for (key, copy, stored) in [
+        ("vault", "audit", vec!["orders"]),
+        ("orders", "vault", vec!["orders"]),
+        ("orders", "audit", vec!["orders", "audit"]),
+    ] {
+        let (mut paris, mut berlin) = pair();
+        berlin.rights.queues = VisibleQueues::by(|it| it.as_str() != "vault");
+        let copies = [("CC", Some(FieldValue::Array(vec![copy.into()])))];
+        let sent = PutOptions {
+            amqp: Some(Publication::routed("", key).unwrap().with_headers(&copies)),
+            ..PutOptions::default()
+        };
+        paris.rig.put_with("orders@berlin", "m", sent);
+        paris.send_to(&mut berlin);
+        let arrived = only_header(&berlin.rig, "orders").amqp.unwrap();
+        assert_eq!(arrived.all_routing_keys(), stored);
     }
 }
