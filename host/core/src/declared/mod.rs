@@ -17,7 +17,7 @@ pub use death::{Death, Republished};
 pub use length::Length;
 
 use crate::amqp::{FieldTable, FieldValue};
-use crate::definition::limits::{MAX_DEPTH, MAX_MESSAGE_LENGTH};
+use crate::definition::limits::MAX_DEPTH;
 use crate::definition::{Change, Delivery, QueueAttributes, QueuePatch};
 use crate::message::MAX_PRIORITY;
 
@@ -235,8 +235,6 @@ impl Declaration {
         let may_wait = arguments.discards_waiting_messages();
         QueuePatch {
             max_depth: Some(Change::Set(self.max_depth())),
-            // A lower limit than the host's would let one subscriber's queue fail a publish.
-            max_message_length: Some(Change::Set(MAX_MESSAGE_LENGTH)),
             delivery: is_fifo.then_some(Change::Set(Delivery::Fifo)),
             default_expiry: (arguments.message_ttl).map(|ttl| Change::Set(Some(ttl.max(1)))),
             alarm_oldest: may_wait.then_some(Change::Set(None)),

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::code::Code;
 use oncue_core::declared::{DeathReason, Declaration, SERVER_PREFIX};
-use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::definition::{QueueAttributes, Usage};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Unit;
@@ -67,7 +66,7 @@ impl Declared<'_> {
         };
         let attributes = queue.attributes.load();
         let is_restricted = attributes.max_depth < declaration.max_depth()
-            || attributes.max_message_length < MAX_MESSAGE_LENGTH
+            || attributes.max_message_length < QueueAttributes::default().max_message_length
             || attributes.idempotency_window > QueueAttributes::default().idempotency_window
             || !attributes.put
             || attributes.usage != Usage::Normal

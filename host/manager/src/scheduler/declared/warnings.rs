@@ -2,7 +2,6 @@
 //! client's declaration still applies.
 
 use oncue_core::declared::Declaration;
-use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::definition::{Change, Origin, Patch, QUEUE_ATTRIBUTES, TriggerType};
 use oncue_core::queue_table::QueueEntry;
 
@@ -76,13 +75,7 @@ pub(crate) fn handler_warnings(entry: &QueueEntry, declaration: &Declaration) ->
         && matches!(manifest.max_depth, Some(Change::Set(it)) if it != depth);
     let hides_expiry = (arguments.message_ttl).is_some_and(|ttl| expiry == Some(ttl.max(1)))
         && matches!(manifest.default_expiry, Some(Change::Set(it)) if it != expiry);
-    let hides_length = attributes.max_message_length == MAX_MESSAGE_LENGTH
-        && matches!(manifest.max_message_length, Some(Change::Set(it)) if it != MAX_MESSAGE_LENGTH);
-    for (name, is_hidden) in [
-        ("max-depth", hides_depth),
-        ("max-message-length", hides_length),
-        ("default-expiry", hides_expiry),
-    ] {
+    for (name, is_hidden) in [("max-depth", hides_depth), ("default-expiry", hides_expiry)] {
         if is_hidden {
             warnings.push(format!(
                 "the manifest's {name} has no effect on queue \"{queue}\", because the client's \

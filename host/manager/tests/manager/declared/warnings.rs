@@ -159,15 +159,3 @@ fn a_reset_of_max_depth_keeps_the_declared_length_limit() {
     let altered = rig.ask(handle.queues().alter(name("q"), reset));
     assert_eq!(altered.expect("a queue").attributes.max_depth, 1);
 }
-
-#[test]
-fn a_declared_queue_accepts_the_largest_body_unless_an_operator_limits_it() {
-    let mut rig = Rig::new();
-    declare(&mut rig, "q", &[]);
-    assert_eq!(rig.queue("q").attributes.max_message_length, 1 << 30);
-    rig.define("q", &[("max-message-length", "16 MiB")]);
-    assert_eq!(
-        rig.handle.declared().can_refuse_copies(&name("q")),
-        Some(true)
-    );
-}
