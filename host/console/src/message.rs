@@ -122,7 +122,7 @@ impl MessageRow {
             tone: tone_of(state),
             until: until.map(|until| format::duration(Timestamp(until).since(now))),
             is_parked: state == "parked",
-            priority: header.priority,
+            priority: header.own_priority(),
             size: format::bytes(header.size),
             content_type: format::plain(header.content_type.as_deref().unwrap_or_default()),
             put: ago(header.put_time, now),
@@ -219,7 +219,7 @@ fn fields(message: &Message, now: Timestamp) -> Vec<(&'static str, String)> {
     };
     let (put, age) = (format::moment(header.put_time), ago(header.put_time, now));
     let mut fields = vec![
-        ("Priority", header.priority.to_string()),
+        ("Priority", header.own_priority().to_string()),
         ("Persistence", persistence.to_owned()),
         ("Put", format!("{put} UTC ({age} ago)")),
         ("Backout count", message.attempts.backout_count.to_string()),

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::amqp::{OWN_EXPIRY, Publication};
+use crate::amqp::{OWN_EXPIRY, OWN_PRIORITY, Publication};
 use crate::names::QueueName;
 use crate::outcome::Outcome;
 use crate::time::Timestamp;
@@ -139,6 +139,26 @@ pub struct Header {
 }
 
 impl Header {
+    /// Returns the priority that the sender set, capped at [`MAX_PRIORITY`]. Readers and copies use
+    /// this value, because a declared queue converts the field `priority` to its own levels.
+    #[inline]
+    #[must_use]
+    pub fn own_priority(&self) -> u8 {
+        let published = self.amqp.as_ref().and_then(|it| it.properties().priority);
+        let own = published.or_else(|| {
+            let (_, value) = self.properties.iter().find(|it| it.0 == OWN_PRIORITY)?;
+            value.parse().ok()
+        });
+        own.map_or(self.priority, |it| it.min(MAX_PRIORITY))
+    }
+
+    /// Undoes a declared queue's conversion of the priority.
+    #[inline]
+    pub fn restore_own_priority(&mut self) {
+        self.priority = self.own_priority();
+        self.properties.retain(|(name, _)| name != OWN_PRIORITY);
+    }
+
     /// Returns the properties that handlers and HTTP clients see. See
     /// [`crate::amqp::text_properties`].
     #[inline]
@@ -151,6 +171,7 @@ impl Header {
     /// can be masked in them.
     #[must_use]
     pub fn into_text_form(mut self) -> Self {
+        self.restore_own_priority();
         self.properties.retain(|(name, _)| name != OWN_EXPIRY);
         if self.amqp.is_some() {
             self.properties = self.text_properties().into_owned();

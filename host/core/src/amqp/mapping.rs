@@ -36,6 +36,10 @@ pub const USER_ID: &str = "amqp-user-id";
 /// different id, so the property is ignored on copies.
 pub const OWN_EXPIRY: &str = "oncue-own-expiry";
 
+/// The internal property that records the sender's priority when a declared queue stores the
+/// message at a different level. A message with an AMQP priority does not need the property.
+pub const OWN_PRIORITY: &str = "oncue-own-priority";
+
 /// The prefix of a correlation id that is not UTF-8. Its bytes follow in hexadecimal.
 const BINARY: &str = "amqp-hex:";
 
@@ -76,7 +80,7 @@ pub fn check_settable(name: &str) -> Result<(), String> {
 
 /// Returns the properties that handlers and HTTP clients see. For a published message these include
 /// its scalar AMQP headers, its exchange and routing key, and the basic properties that have no
-/// field in [`Header`]. [`OWN_EXPIRY`] is left out.
+/// field in [`Header`]. [`OWN_EXPIRY`] and [`OWN_PRIORITY`] are left out.
 #[inline]
 #[must_use]
 pub fn text_properties(header: &Header) -> Cow<'_, [(String, String)]> {
@@ -84,8 +88,9 @@ pub fn text_properties(header: &Header) -> Cow<'_, [(String, String)]> {
         None => Cow::Borrowed(header.properties.as_slice()),
         Some(publication) => Cow::Owned(merged(&header.properties, publication)),
     };
-    if header.properties.iter().any(|(name, _)| name == OWN_EXPIRY) {
-        shown.to_mut().retain(|(name, _)| name != OWN_EXPIRY);
+    let is_internal = |name: &str| name == OWN_EXPIRY || name == OWN_PRIORITY;
+    if header.properties.iter().any(|(name, _)| is_internal(name)) {
+        shown.to_mut().retain(|(name, _)| !is_internal(name));
     }
     shown
 }
@@ -207,7 +212,7 @@ fn derived(header: &Header, exchange: &str, routing_key: &str) -> Publication {
     };
     let mut table = Vec::new();
     for (name, value) in &header.properties {
-        if !is_derived_property(name) {
+        if !is_derived_property(name) && name != OWN_PRIORITY {
             put_header(&mut table, name, value.as_bytes());
         }
     }
@@ -239,7 +244,7 @@ fn derived(header: &Header, exchange: &str, routing_key: &str) -> Publication {
         content_type: short.text("oncue-content-type", header.content_type.as_deref()),
         content_encoding: short.text(CONTENT_ENCODING, encoding),
         delivery_mode: Some(1 + u8::from(header.persistent)),
-        priority: Some(header.priority).filter(|priority| *priority > 0),
+        priority: Some(header.own_priority()).filter(|priority| *priority > 0),
         correlation_id: short.bytes("oncue-correlation-id", correlation_id.as_deref()),
         reply_to: short.text("oncue-reply-to", reply_to.as_deref()),
         expiration: expiration.as_deref().map(str::as_bytes),

@@ -16,7 +16,7 @@ mod value;
 
 pub use cursor::Malformed;
 pub use mapping::{
-    EXCHANGE, OWN_EXPIRY, ROUTING_KEY, USER_ID, check_settable, correlation_bytes,
+    EXCHANGE, OWN_EXPIRY, OWN_PRIORITY, ROUTING_KEY, USER_ID, check_settable, correlation_bytes,
     correlation_text, text_properties,
 };
 pub use properties::Properties;

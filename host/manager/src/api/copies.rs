@@ -152,7 +152,7 @@ impl Copies {
             body: routed.publish.body.clone(),
             options: routed.publish.options.clone(),
         };
-        route.extend_expiry_of_copy(&mut request.options);
+        route.extend_expiry_by_delay(&mut request.options);
         let is_unreported = shared.avoid_key_conflict(&routed.publish, &mut request);
         let of_repeat = handle.attributes_of_repeat(&request, &mut route)?;
         let attributes = of_repeat.as_deref().unwrap_or(&route.attributes);

@@ -259,9 +259,9 @@ impl DeadLetters<'_> {
         header.expires = letter.expires.map(|end| skew.to_steady(end));
         header.hop_count = letter.hop_count;
         // A redrive keeps the priority, so it must be on the scale that the source queue has here.
-        let messages = self.handle.messages();
-        let scaled = messages.declared_priority(&letter.record.queue, header);
-        header.priority = scaled.unwrap_or(header.priority);
+        if let Some(source) = self.shared.queue_state(&letter.record.queue) {
+            source.apply_priority(header);
+        }
         header
             .properties
             .push((IMPORTED_FROM.to_owned(), letter.id.to_string()));

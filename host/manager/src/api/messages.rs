@@ -94,6 +94,7 @@ impl Handle {
         for mut request in puts {
             self.shared.check_no_switch(&request.queue)?;
             let mut route = self.route(&request.queue)?;
+            route.extend_expiry_by_delay(&mut request.options);
             let of_repeat = self.attributes_of_repeat(&request, &mut route)?;
             let attributes = of_repeat.as_deref().unwrap_or(&route.attributes);
             let size = request.body.len() as u64;

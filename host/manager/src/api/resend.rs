@@ -14,11 +14,11 @@ use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 use super::handle::{Messages, stopping};
 use super::import::IMPORTED_FROM;
 use super::messages::{ClaimedMessages, in_use, is_in_flight};
-use crate::contract::amqp::{priority_of_copy, resent};
+use crate::contract::amqp::resent;
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::scope_to_original;
 use crate::contract::port::{PutOptions, PutRequest};
-use crate::queues::declared::{RedriveRoom, stored_priority};
+use crate::queues::declared::RedriveRoom;
 use crate::tasks::request_marks::deletion_if_marked;
 
 /// The property of a resent copy that holds the id of the original message.
@@ -64,7 +64,7 @@ fn edited(mut original: Header, mut options: PutOptions, unset: &[String]) -> Pu
         envelope::open(&mut original);
     }
     scope_to_original(&mut options, original.id);
-    let priority = priority_of_copy(&original);
+    let priority = original.own_priority();
     let amqp = original.amqp.map(|it| resent(&it, &options, unset));
     let mut properties = original.properties;
     properties.retain(|(name, _)| {
@@ -141,11 +141,12 @@ impl Messages<'_> {
             .unwrap_or_else(|| resend_target(queue, original).clone());
         check_not_in_doubt(original, &to)?;
         self.check_expiry(&to, edit.options.expiry)?;
-        let priority = edit.options.priority;
         let mut options = edited(original.header.clone(), edit.options, &edit.unset);
-        options.priority = priority
-            .or_else(|| self.declared_priority(&to, &original.header))
-            .or(options.priority);
+        if options.amqp.is_none() {
+            options.amqp = self
+                .shared
+                .return_route(resend_target(queue, original), &to);
+        }
         if let Some(publication) = &mut options.amqp
             && let Ok(route) = self.shared.route(&to)
         {
@@ -170,21 +171,6 @@ impl Messages<'_> {
              x-message-ttl; omit the expiry to accept that, or resend to another queue"
         );
         Err(ApiError::new(Code::InvalidMessage, text))
-    }
-
-    /// Converts the AMQP priority with which a message was published to the priority that `queue`
-    /// would store. Returns `None` if the message has no AMQP priority, or if `queue` is not a
-    /// declared queue. The header's own priority cannot be reused, because it is scaled for the
-    /// message's current queue.
-    pub(super) fn declared_priority(self, queue: &QueueName, header: &Header) -> Option<u8> {
-        let publication = header.amqp.as_ref()?;
-        let published = publication.properties().priority?;
-        let queue = self.shared.queue_state(queue)?;
-        Some(stored_priority(
-            queue.declaration()?,
-            publication,
-            published,
-        ))
     }
 
     /// Puts a copy built by [`Messages::copy_of`], and records it as a child of `original` in the

@@ -182,19 +182,6 @@ fn without_replaced_keys(copy: Publication) -> Publication {
     }
 }
 
-/// Returns the priority for a copy of `original` that is forwarded or resent to an operator-defined
-/// queue.
-///
-/// Uses the publisher's AMQP priority if there is one. The stored priority is only a fallback,
-/// because a client-declared queue rescales it or sets it to 0.
-pub(crate) fn priority_of_copy(original: &Header) -> u8 {
-    let published = original
-        .amqp
-        .as_ref()
-        .and_then(|it| it.properties().priority);
-    published.map_or(original.priority, |it| it.min(MAX_PRIORITY))
-}
-
 /// Returns the AMQP metadata for an export, without the hidden `BCC` routing keys. An empty `BCC`
 /// is kept, because [`restore`] needs it to recognize `CC` keys that dead-lettering has replaced.
 #[must_use]

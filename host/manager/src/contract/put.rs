@@ -2,7 +2,7 @@
 //!
 //! Puts of applications and of handlers both use this module. The caller checks permissions.
 
-use oncue_core::amqp::{EXCHANGE, OWN_EXPIRY, Publication, ROUTING_KEY, USER_ID};
+use oncue_core::amqp::{EXCHANGE, OWN_EXPIRY, OWN_PRIORITY, Publication, ROUTING_KEY, USER_ID};
 use oncue_core::channel::envelope::TARGET;
 use oncue_core::code::Code;
 use oncue_core::definition::{Fault, QueueAttributes};
@@ -87,8 +87,8 @@ pub const MAX_DELAY: u64 = 366 * 24 * 3_600_000;
 
 /// Validates a put request and converts it to a store operation. An invalid trace context is
 /// dropped, because tracing must never make a put fail. The properties [`USER_ID`], [`EXCHANGE`],
-/// [`ROUTING_KEY`] and [`OWN_EXPIRY`] are dropped too, because readers trust them, and a sender may
-/// merely have copied them from another message.
+/// [`ROUTING_KEY`], [`OWN_EXPIRY`] and [`OWN_PRIORITY`] are dropped too, because readers trust
+/// them, and a sender may merely have copied them from another message.
 ///
 /// # Errors
 /// `invalid-message`, listing every invalid option.
@@ -101,7 +101,7 @@ pub fn build(
 ) -> Result<Put, ApiError> {
     let properties = &mut request.options.properties;
     if !properties.is_empty() {
-        let trusted = [USER_ID, EXCHANGE, ROUTING_KEY, OWN_EXPIRY];
+        let trusted = [USER_ID, EXCHANGE, ROUTING_KEY, OWN_EXPIRY, OWN_PRIORITY];
         properties.retain(|(name, _)| !trusted.contains(&name.as_str()));
         super::trace_headers::clean(properties);
     }

@@ -210,6 +210,7 @@ impl Carried {
         now: Timestamp,
     ) -> Self {
         // The receiver would count the host's property toward the limits of the message.
+        header.restore_own_priority();
         header.properties.retain(|(name, _)| name != OWN_EXPIRY);
         Self {
             to: envelope.to.clone(),

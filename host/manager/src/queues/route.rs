@@ -72,11 +72,11 @@ impl Route {
         }
     }
 
-    /// Adds the delay of a delayed publish to the declared queue's default expiry, so that the time
+    /// Adds the delay of a put or publish to the declared queue's default expiry, so that the time
     /// to live starts when the delay ends. Otherwise, one subscriber's queue with a short time to
     /// live would make every delayed publish fail.
     #[inline]
-    pub(crate) fn extend_expiry_of_copy(&self, options: &mut PutOptions) {
+    pub(crate) fn extend_expiry_by_delay(&self, options: &mut PutOptions) {
         if let Some(delay) = options.delay
             && options.expiry.is_none()
             && self.queue.declared.is_some()
@@ -94,18 +94,15 @@ impl Route {
     /// unchanged.
     #[cold]
     pub(crate) fn readdress_copy(&self, publication: &mut Publication) {
-        // With its own name as the key, such a queue would drop the dead letter as a cycle.
-        let returns_to_sender = self.queue.declaration().is_some_and(|it| {
-            it.arguments.dead_letter_exchange.as_deref() == Some("")
-                && it.arguments.dead_letter_routing_key.is_none()
-        });
         if publication.exchange().is_empty()
-            && publication.has_properties()
-            && !returns_to_sender
+            && !returns_to_sender(&self.queue)
             && let Ok(copy) = publication.with_route("", &self.target().local().to_amqp())
             && copy.routing_key() != publication.routing_key()
         {
-            *publication = copy.with_headers(&[(CC, None), (BCC, None)]);
+            *publication = match copy.has_properties() {
+                true => copy.with_headers(&[(CC, None), (BCC, None)]),
+                false => copy,
+            };
         }
     }
 
@@ -134,7 +131,29 @@ impl Route {
     }
 }
 
+/// Returns whether a queue dead-letters each message to the queue that the routing key names. With
+/// its own name as the key, such a queue would drop the dead letter as a cycle.
+fn returns_to_sender(queue: &QueueState) -> bool {
+    queue.declaration().is_some_and(|it| {
+        it.arguments.dead_letter_exchange.as_deref() == Some("")
+            && it.arguments.dead_letter_routing_key.is_none()
+    })
+}
+
 impl ManagerState {
+    /// Returns the exchange and routing key for a copy of a message that was put directly on
+    /// `source`, if `target` needs them to dead-letter the copy back to `source`.
+    pub(crate) fn return_route(
+        &self,
+        source: &QueueName,
+        target: &QueueName,
+    ) -> Option<Publication> {
+        if !self.look_up(target, |state| returns_to_sender(state))? {
+            return None;
+        }
+        Publication::routed("", &source.local().to_amqp()).ok()
+    }
+
     /// Detects a persistent put that reuses the idempotency key of a non-persistent message.
     /// Returns the key in its stored form, or `None` if there is no such conflict.
     ///

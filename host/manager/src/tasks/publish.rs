@@ -72,7 +72,6 @@ impl Task {
                 }
                 Ok(route) => {
                     let mut copy = copy_for(queue, &routed.publish);
-                    route.extend_expiry_of_copy(&mut copy.options);
                     shared.avoid_key_conflict(&routed.publish, &mut copy);
                     self.unit.lock().note_destination(&route.queue);
                     self.add_put(&route, copy, next_id)

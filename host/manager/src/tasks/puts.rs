@@ -5,8 +5,7 @@
 //! alike.
 
 use bytes::Bytes;
-use oncue_core::amqp::OWN_EXPIRY;
-use oncue_core::amqp::Publication;
+use oncue_core::amqp::{OWN_EXPIRY, OWN_PRIORITY, Publication};
 use oncue_core::canary::canary;
 use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
@@ -229,6 +228,7 @@ impl Task {
         if let Some(publication) = &mut request.options.amqp {
             route.readdress_copy(publication);
         }
+        route.extend_expiry_by_delay(&mut request.options);
         let hop = match request.options.restarts_hops {
             true => 0,
             false => unit.hop.saturating_add(1),
@@ -414,10 +414,8 @@ impl Task {
         let knows_id = |reply_to| is_reply_queue(reply_to) || header.amqp.is_none();
         let is_awaited = header.reply_to.as_ref().is_some_and(knows_id);
         let mut properties = header.properties.clone();
-        if header.expires.is_some() {
-            // The host added this property, so it could take the copy over the property limits.
-            properties.retain(|(name, _)| name != OWN_EXPIRY);
-        }
+        // The host added these properties, so they could take the copy over the property limits.
+        properties.retain(|(name, _)| name != OWN_EXPIRY && name != OWN_PRIORITY);
         let expiry = (self.shared.inherited_expiry(&message.queue, header))
             .filter(|at| !is_reply_lifetime(message, *at))
             .map(|at| at.since(now));
@@ -429,7 +427,7 @@ impl Task {
             reply_to: header.reply_to.clone(),
             group: header.group.clone(),
             group_sequence: header.group_sequence,
-            priority: Some(crate::contract::amqp::priority_of_copy(header)),
+            priority: Some(header.own_priority()),
             persistent: Some(header.persistent),
             content_type: header.content_type.clone(),
             properties,
@@ -440,7 +438,11 @@ impl Task {
             inherits_expiry: expiry.is_some(),
             is_repeat_only: false,
             allows_copy_key: false,
-            amqp: header.amqp.as_ref().map(crate::contract::amqp::forwarded),
+            amqp: header
+                .amqp
+                .as_ref()
+                .map(crate::contract::amqp::forwarded)
+                .or_else(|| self.shared.return_route(&message.queue, queue)),
         };
         PutRequest {
             queue: queue.clone(),

@@ -357,7 +357,8 @@ fn a_resent_copy_gets_its_priority_on_the_scale_of_its_new_queue() {
     };
     let original = rig.browse("q").remove(0).message;
     let copy = rig.handle.messages().copy_of(&name("q"), &original, edit);
-    assert_eq!(copy.expect("a copy").options.priority, Some(5));
+    rig.put_with("next", "m", copy.expect("a copy").options);
+    assert_eq!(only_header(&rig, "next").priority, 5);
 }
 
 #[test]
@@ -561,4 +562,39 @@ fn amqp_consumers_see_the_new_group_of_a_resend() {
         (seen.group.as_deref(), seen.group_sequence),
         (Some("new"), Some(7))
     );
+}
+
+#[test]
+fn a_direct_put_returns_from_the_retry_queue_that_it_was_forwarded_to() {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("rpc", &[("grants.put", "retry")], &[("rpc", &[])]);
+    let arguments = [
+        ("x-message-ttl", ArgumentValue::Integer(100)),
+        ("x-dead-letter-exchange", ArgumentValue::Text("")),
+    ];
+    crate::declared::declare(&mut rig, "retry", &arguments);
+    rig.put("rpc", "m");
+    handle(&mut rig, |task, message| {
+        task.forward(message, &name("retry"))
+    })
+    .unwrap();
+    rig.advance(100);
+    assert_eq!((rig.depth("retry"), rig.depth("rpc")), (0, 1));
+}
+
+#[test]
+fn a_fifo_queue_stores_the_priority_for_its_backout_queue() {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("rpc", &[("grants.put", "next")], &[("rpc", &[])]);
+    crate::declared::declare(&mut rig, "next", &[]);
+    let urgent = Properties {
+        priority: Some(8),
+        ..Properties::default()
+    };
+    rig.put_with("rpc", "m", options(&urgent).unwrap());
+    handle(&mut rig, |task, message| {
+        task.forward(message, &name("next"))
+    })
+    .unwrap();
+    assert_eq!(only_header(&rig, "next").priority, 8);
 }

@@ -135,7 +135,7 @@ pub(crate) fn metadata(message: &oncue_core::message::Message, attempts_left: u3
         reply_to: header.reply_to.as_ref().map(ToString::to_string),
         group: header.group.clone(),
         group_sequence: header.group_sequence,
-        priority: header.priority,
+        priority: header.own_priority(),
         persistent: header.persistent,
         content_type: header.content_type.clone(),
         properties: header.text_properties().into_owned(),

@@ -206,7 +206,7 @@ fn attributes(delivered: &Delivered) -> Vec<Attribute> {
     }
     for (name, value) in [
         ("oncue-group-sequence", header.group_sequence.map(u64::from)),
-        ("oncue-priority", Some(u64::from(header.priority))),
+        ("oncue-priority", Some(u64::from(header.own_priority()))),
         ("oncue-put-time", Some(header.put_time.0)),
         ("oncue-backout-count", Some(attempts.backout_count.into())),
     ] {

@@ -276,7 +276,7 @@ impl FieldsJson {
             group: header.group.clone(),
             group_sequence: header.group_sequence,
             content_type: header.content_type.clone(),
-            priority: Some(header.priority).filter(|priority| *priority != USUAL_PRIORITY),
+            priority: Some(header.own_priority()).filter(|priority| *priority != USUAL_PRIORITY),
             properties: properties(header),
         }
     }

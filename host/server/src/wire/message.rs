@@ -92,7 +92,7 @@ pub(crate) fn to_json(message: &Message, context: MessageContext<'_>) -> Message
         reply_to: header.reply_to.as_ref().map(ToString::to_string),
         group: header.group.clone(),
         group_sequence: header.group_sequence,
-        priority: header.priority,
+        priority: header.own_priority(),
         persistence: persistence(header),
         content_type: header.content_type.clone(),
         properties: properties(header),
@@ -167,7 +167,10 @@ pub(crate) fn headers(message: &Message, context: MessageContext<'_>) -> HeaderM
         "oncue-group-sequence",
         header.group_sequence.map(HeaderValue::from),
     );
-    add("oncue-priority", Some(u16::from(header.priority).into()));
+    add(
+        "oncue-priority",
+        Some(u16::from(header.own_priority()).into()),
+    );
     add(
         "oncue-persistence",
         Some(HeaderValue::from_static(persistence(header))),

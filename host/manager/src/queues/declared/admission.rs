@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use oncue_core::amqp::{OWN_EXPIRY, Publication};
+use oncue_core::amqp::{OWN_EXPIRY, OWN_PRIORITY};
 use oncue_core::code::Code;
 use oncue_core::declared::{DeathReason, Declaration, Length, Overflow, QueueKind};
 use oncue_core::message::{Header, MAX_PRIORITY, MessageId};
@@ -27,11 +27,6 @@ pub(super) const DELIVERY_TTL: Millis = 250;
 
 /// The delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
-
-/// The name of a header that marks a dead letter's priority as already in the store's range of 0 to
-/// 9. That is the case if a handler or an HTTP client set the priority. Unlike an AMQP priority, it
-/// must not be rescaled.
-pub(super) const PRIORITY_SCALE: &str = "oncue-priority-scale";
 
 /// Whether a queue takes its copy of a published message.
 #[derive(Debug)]
@@ -109,9 +104,10 @@ impl ManagerState {
             // The queue's default is persistent, for the sake of producers that do not use AMQP.
             put.header.persistent = properties.delivery_mode == Some(PERSISTENT);
             let priority = properties.priority.unwrap_or(0);
-            put.header.priority = stored_priority(declaration, own, priority);
+            put.header.priority = stored_priority(declaration, priority);
+        } else {
+            queue.apply_priority(&mut put.header);
         }
-        put.header.priority = queue.capped_priority(put.header.priority);
         // The limit counts ready messages, so `max-depth` applies only if an operator changed it.
         put.max_depth = put.max_depth.filter(|max| *max != declaration.max_depth());
         self.apply_lifetime(queue, put.header.put_time, put);
@@ -156,7 +152,7 @@ impl ManagerState {
         {
             return Err(at_length_limit(queue));
         }
-        put.header.priority = queue.capped_priority(put.header.priority);
+        queue.apply_priority(&mut put.header);
         self.apply_lifetime(queue, put.header.put_time, put);
         Ok(())
     }
@@ -197,13 +193,7 @@ impl ManagerState {
                 return Err(at_length_limit(queue));
             }
         }
-        // A forwarded or transferred message is ordered like one that was published to this queue.
-        if let Some(publication) = &put.header.amqp
-            && let Some(priority) = publication.properties().priority
-        {
-            put.header.priority = stored_priority(&declared.declaration, publication, priority);
-        }
-        put.header.priority = queue.capped_priority(put.header.priority);
+        queue.apply_priority(&mut put.header);
         self.apply_lifetime(queue, self.now(), put);
         Ok(())
     }
@@ -346,15 +336,32 @@ pub(crate) fn show_own_expiry(header: &mut Header, is_queue_lifetime: impl FnOnc
     header.properties.retain(|(name, _)| name != OWN_EXPIRY);
 }
 
-/// Converts a message's AMQP `priority` to the store's range of 0 to 9, according to the queue's
-/// settings such as `x-max-priority`.
-pub(crate) fn stored_priority(queue: &Declaration, publication: &Publication, priority: u8) -> u8 {
-    let is_scaled = queue.arguments.max_priority > Some(MAX_PRIORITY)
-        && priority <= MAX_PRIORITY
-        && publication.header(PRIORITY_SCALE).is_some();
-    match is_scaled {
-        true => priority,
-        false => queue.priority(priority),
+impl QueueState {
+    /// Converts a message's priority to the level at which a declared queue stores it. The sender's
+    /// value remains available as [`Header::own_priority`].
+    pub(crate) fn apply_priority(&self, header: &mut Header) {
+        let Some(declaration) = self.declaration() else {
+            return;
+        };
+        header.restore_own_priority();
+        let own = header.priority;
+        let published = header.amqp.as_ref().and_then(|it| it.properties().priority);
+        header.priority = stored_priority(declaration, published.unwrap_or(own));
+        if published.is_none() && header.priority != own {
+            header
+                .properties
+                .push((OWN_PRIORITY.to_owned(), own.to_string()));
+        }
+    }
+}
+
+/// Converts a sender's priority to the store's range of 0 to 9, according to the queue's settings
+/// such as `x-max-priority`.
+pub(super) fn stored_priority(queue: &Declaration, priority: u8) -> u8 {
+    match queue.priority(u8::MAX) {
+        // A FIFO queue ignores the priority, but its backout queue may order messages by it.
+        0 => priority.min(MAX_PRIORITY),
+        _ => queue.priority(priority),
     }
 }
 

@@ -14,7 +14,6 @@ use oncue_core::message::{Body, Header, MAX_PRIORITY, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Put, Unit};
 
-use super::admission::PRIORITY_SCALE;
 use super::dead_letter_limits::branches_of;
 use super::losses::Loss;
 use super::tally::Tally;
@@ -213,15 +212,8 @@ impl ManagerState {
             time: self.wall(),
             has_history: (header.put_by.as_ref()).is_some_and(|by| by.starts_with(PUT_BY_QUEUE)),
         };
-        let mut original = Publication::of(&header, &queue.name);
-        let is_from_amqp = header
-            .amqp
-            .as_ref()
-            .is_some_and(Publication::has_properties);
-        if header.priority > 0 && !is_from_amqp {
-            let scale = Some(FieldValue::Int(MAX_PRIORITY.into()));
-            original = original.with_headers(&[(PRIORITY_SCALE, scale)]);
-        }
+        header.restore_own_priority();
+        let original = Publication::of(&header, &queue.name);
         let letter = death.republish(&original, arguments).ok()?;
         envelope::keep_correlation(&mut header);
         // A sender may have copied these from an earlier dead letter. As text properties, they

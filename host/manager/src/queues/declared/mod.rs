@@ -33,7 +33,7 @@ use oncue_store::count::Count;
 use oncue_store::{Due, DueWhat};
 use parking_lot::Mutex;
 
-pub(crate) use admission::{Admission, show_own_expiry, stored_priority};
+pub(crate) use admission::{Admission, show_own_expiry};
 pub(crate) use body_sizes::BodySizes;
 use length::Limit;
 pub(crate) use length::Reservations;
@@ -189,20 +189,6 @@ impl QueueState {
     pub(crate) fn has_dead_letter_exchange(&self) -> bool {
         self.declaration()
             .is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
-    }
-
-    /// Caps a message's stored priority at the queue's `x-max-priority`, so that a direct put
-    /// cannot overtake an AMQP publish of the highest priority. A quorum queue has only two levels.
-    #[inline]
-    pub(crate) fn capped_priority(&self, priority: u8) -> u8 {
-        let Some(declaration) = self.declaration() else {
-            return priority;
-        };
-        match declaration.arguments.max_priority {
-            None if self.is_quorum() => declaration.priority(priority),
-            Some(max) if max > 0 => priority.min(max),
-            _ => priority,
-        }
     }
 
     /// Restarts the `x-expires` timer, which deletes an unused queue, if the queue has a handler

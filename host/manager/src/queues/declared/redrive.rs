@@ -115,7 +115,7 @@ impl ManagerState {
             return Ok(None);
         }
         let mut put = self.replacement(message, queue.name.clone())?;
-        put.header.priority = priority;
+        queue.apply_priority(&mut put.header);
         if record.expired {
             put.header.expires = None;
         }
@@ -151,15 +151,14 @@ fn would_be_stranded(queue: &QueueState, message: &Message) -> bool {
     lacks_ttl && !needs_own_id && is_retry_queue(queue) && queue.attributes.load().process.is_none()
 }
 
-/// Returns the priority that a message should have on `queue`. If the message has an AMQP priority
-/// and the queue has an `x-max-priority`, the AMQP priority is converted to the queue's range.
-/// Otherwise the stored priority is used, capped at any maximum that the queue has.
+/// Returns the priority that a message should have on `queue`.
 fn scaled_priority(queue: &QueueState, header: &Header) -> u8 {
-    let published = (header.amqp.as_ref()).and_then(|it| Some((it, it.properties().priority?)));
-    match (queue.declaration(), published) {
-        (Some(it), Some((own, priority))) if it.arguments.max_priority.unwrap_or(0) > 0 => {
-            stored_priority(it, own, priority)
-        }
-        _ => queue.capped_priority(header.priority),
-    }
+    let Some(declaration) = queue.declaration() else {
+        return header.priority;
+    };
+    let published = header.amqp.as_ref().and_then(|it| it.properties().priority);
+    stored_priority(
+        declaration,
+        published.unwrap_or_else(|| header.own_priority()),
+    )
 }

@@ -166,6 +166,7 @@ fn queue_warnings(catalog: &Catalog, entry: &QueueEntry, unserved: Option<String
     let control = control_warning(entry);
     let mut warnings: Vec<String> = unserved.into_iter().chain(cron).chain(control).collect();
     warnings.extend(output_warning(catalog, entry));
+    warnings.extend(backout_warning(catalog, entry));
     if entry.attributes.idempotency_window == 0 {
         warnings.push(format!(
             "queue \"{}\" ignores idempotency keys because its idempotency-window is 0s, so a \
@@ -179,6 +180,20 @@ fn queue_warnings(catalog: &Catalog, entry: &QueueEntry, unserved: Option<String
         warnings.extend(declaration_warnings(entry, &declared.declaration));
     }
     warnings
+}
+
+/// Returns a warning if the queue's backout queue is skipped because it could lose messages.
+fn backout_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
+    let backout = entry.attributes.backout_queue.as_ref()?;
+    let state = catalog.shared.queue_state(backout)?;
+    (!state.keeps_dead_letters()).then(|| {
+        format!(
+            "the backout-queue of queue \"{queue}\" is not used, because it is temporary or its \
+             x-message-ttl or length limit discards messages. Failed messages go to \
+             oncue.dead-letter instead; choose a queue that keeps its messages",
+            queue = entry.name
+        )
+    })
 }
 
 /// Returns a warning if a manifest makes the queue's handler consume its own output, unless an

@@ -278,7 +278,7 @@ impl LiveSession {
             until: self.shared.now().after(REQUEST_KEY_LIFE),
         });
         if put.dead_letter.is_none() {
-            put.header.priority = queue_state.capped_priority(put.header.priority);
+            queue_state.apply_priority(&mut put.header);
             (self.shared).apply_lifetime(queue_state, put.header.put_time, &mut put);
         }
         // Past the hop limit the request is a dead letter, to which no depth limit applies.

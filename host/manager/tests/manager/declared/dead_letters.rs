@@ -313,9 +313,14 @@ fn the_text_properties_cc_and_bcc_survive_a_consumer_that_publishes_them_again()
 }
 
 #[test]
-fn the_priority_of_a_put_is_not_scaled_by_dead_lettering() {
+fn the_priority_of_a_put_survives_dead_lettering_from_a_quorum_queue() {
     let (mut rig, ttl) = (Rig::new(), ("x-message-ttl", Integer(100)));
-    declare(&mut rig, "a", &[ttl, TO_DEFAULT, dead_letters_to("b")]);
+    let quorum = ("x-queue-type", Text("quorum"));
+    declare(
+        &mut rig,
+        "a",
+        &[quorum, ttl, TO_DEFAULT, dead_letters_to("b")],
+    );
     declare(&mut rig, "b", &[ttl, TO_DEFAULT, dead_letters_to("c")]);
     declare(&mut rig, "c", &[("x-max-priority", Integer(255))]);
     let urgent = PutOptions {
@@ -325,7 +330,8 @@ fn the_priority_of_a_put_is_not_scaled_by_dead_lettering() {
     rig.put_with("a", "x", urgent);
     rig.advance(100);
     rig.advance(100);
-    assert_eq!(rig.browse("c")[0].message.header.priority, 9);
+    let header = rig.browse("c").remove(0).message.header;
+    assert_eq!((header.priority, header.own_priority()), (4, 9));
 }
 
 #[test]

@@ -148,14 +148,16 @@ fn expiry_continues_after_large_messages_have_filled_the_discard_backlog() {
 #[test]
 fn a_put_gets_no_higher_priority_than_the_queue_was_declared_with() {
     let mut rig = Rig::new();
-    for (queue, max, stored) in [("low", 3, 3), ("high", 255, 5)] {
+    for (queue, max, stored) in [("low", 3, 3), ("high", 255, 3)] {
         declare(&mut rig, queue, &[("x-max-priority", Integer(max))]);
         let urgent = PutOptions {
             priority: Some(5),
             ..PutOptions::default()
         };
         rig.put_with(queue, "x", urgent);
-        assert_eq!(rig.browse(queue)[0].message.header.priority, stored);
+        let header = rig.browse(queue).remove(0).message.header;
+        assert_eq!((header.priority, header.own_priority()), (stored, 5));
+        assert!(header.text_properties().is_empty());
     }
 }
 
@@ -198,5 +200,20 @@ fn a_delayed_message_with_an_immediate_time_to_live_is_delivered_or_reported() {
             usize::from(is_in_time)
         );
         assert_eq!(loss(rig).is_none(), is_in_time);
+    }
+}
+
+#[test]
+fn the_time_to_live_of_a_direct_put_starts_when_its_delay_ends() {
+    for delay in [50, 500] {
+        let mut rig = Rig::new();
+        declare(&mut rig, "q", &[("x-message-ttl", Integer(100))]);
+        let delayed = PutOptions {
+            delay: Some(delay),
+            ..PutOptions::default()
+        };
+        rig.put_with("q", "x", delayed);
+        let header = rig.browse("q").remove(0).message.header;
+        assert_eq!(header.expires, Some(header.put_time.after(delay + 100)));
     }
 }

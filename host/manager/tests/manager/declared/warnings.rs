@@ -159,3 +159,13 @@ fn a_reset_of_max_depth_keeps_the_declared_length_limit() {
     let altered = rig.ask(handle.queues().alter(name("q"), reset));
     assert_eq!(altered.expect("a queue").attributes.max_depth, 1);
 }
+
+#[test]
+fn a_backout_queue_that_discards_messages_causes_a_warning() {
+    for (argument, expected) in [("x-message-ttl", 1), ("x-max-priority", 0)] {
+        let mut rig = Rig::new();
+        declare(&mut rig, "failed", &[(argument, Integer(200))]);
+        rig.define("q", &[("backout-queue", "failed")]);
+        assert_eq!(rig.queue("q").warnings.len(), expected, "{argument}");
+    }
+}

@@ -100,7 +100,7 @@ fn headers(delivered: &Delivered) -> HeaderMap {
     }
     for (name, value) in [
         ("oncue-group-sequence", header.group_sequence.map(u64::from)),
-        ("oncue-priority", Some(header.priority.into())),
+        ("oncue-priority", Some(header.own_priority().into())),
         ("oncue-hop-count", Some(header.hop_count.into())),
         ("oncue-put-time", Some(header.put_time.0)),
         ("oncue-backout-count", Some(attempts.backout_count.into())),
