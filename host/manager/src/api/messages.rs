@@ -8,7 +8,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{Body, MessageId};
 use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
+use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit, Wait};
 use oncue_store::{Browse, Browsed, Commit, CommitError, MessageState, Page};
 
 use super::handle::{Handle, Messages, stopping};
@@ -301,7 +301,7 @@ impl Messages<'_> {
         id: MessageId,
         decide: impl FnOnce(&Browsed) -> Disposition,
     ) -> Result<(), ApiError> {
-        self.handle.queue_state(queue)?;
+        let state = self.handle.queue_state(queue)?;
         let browsed = self.peek(queue, id)?;
         if is_in_flight(browsed.state) {
             return Err(in_use(queue, id));
@@ -312,13 +312,23 @@ impl Messages<'_> {
             return Err(in_use(queue, id));
         };
         let sequence = message.header.id.sequence;
+        held.places.push((queue.clone(), sequence));
+        let replacement = match (&disposition, browsed.state) {
+            (Disposition::Requeue(_), MessageState::Waiting(Wait::Delay, _)) => {
+                self.shared.released_replacement(&state, &message)?
+            }
+            _ => None,
+        };
         let settle = Settle {
             queue: queue.clone(),
             sequence,
-            disposition: disposition.clone(),
+            disposition: match replacement {
+                Some(_) => Disposition::Remove,
+                None => disposition.clone(),
+            },
         };
         let mut unit = settlement(held.owner, vec![settle]);
-        held.places.push((queue.clone(), sequence));
+        unit.puts.extend(replacement);
         if matches!(disposition, Disposition::Remove) {
             let deletion = deletion_if_marked(&*self.shared.store, id)?;
             unit.writes.extend(deletion);

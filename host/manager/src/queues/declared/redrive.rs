@@ -1,4 +1,4 @@
-//! Keeps a redrive from losing messages on a declared queue, or leaving them there for ever.
+//! Keeps a redrive or a release from losing or stranding messages on a declared queue.
 
 use std::collections::BTreeMap;
 
@@ -92,8 +92,10 @@ impl ManagerState {
     /// letter can simply be moved to `queue`.
     ///
     /// A move can change neither the priority nor the expiry. A replacement is therefore needed to
-    /// convert the priority to the queue's range, or to apply a retry queue's time to live. The
-    /// caller must have checked [`Self::needs_confirmed_redrive`].
+    /// convert the priority to the queue's range, or to apply a retry queue's time to live. It is
+    /// also needed to make a message persistent on a quorum queue.
+    ///
+    /// The caller must have checked [`Self::needs_confirmed_redrive`].
     ///
     /// # Errors
     /// The body cannot be read.
@@ -111,7 +113,10 @@ impl ManagerState {
         let needs_rules = never_arrived(record) && (is_retry_queue(queue) || needs_priority);
         let is_replaced =
             would_be_stranded(queue, message) || (needs_rules && !self.is_guarded_by_id(message));
-        if !is_replaced {
+        // A handler's transactions and requests are deduplicated by the message's id.
+        let may_change_id = record.task.is_none() && message.header.group.is_none();
+        let needs_persistence = queue.is_quorum() && !message.header.persistent && may_change_id;
+        if !is_replaced && !needs_persistence {
             return Ok(None);
         }
         let mut put = self.replacement(message, queue.name.clone())?;
@@ -120,7 +125,37 @@ impl ManagerState {
             put.header.expires = None;
         }
         watch_for_drop(queue, &put.header);
-        self.apply_lifetime(queue, self.now(), &mut put);
+        put.header.persistent |= needs_persistence;
+        if is_replaced {
+            self.apply_lifetime(queue, self.now(), &mut put);
+        }
+        Ok(Some(put))
+    }
+
+    /// Returns a put that replaces a delayed message that is released early on a retry queue, or
+    /// `None` if the message stays as it is. The stored expiry includes the whole delay, and cannot
+    /// be changed.
+    ///
+    /// # Errors
+    /// The body cannot be read.
+    pub(crate) fn released_replacement(
+        &self,
+        queue: &QueueState,
+        message: &Message,
+    ) -> Result<Option<Put>, ApiError> {
+        let (header, now) = (&message.header, self.now());
+        let ttl = queue.declaration().and_then(|it| it.arguments.message_ttl);
+        let outlives_ttl = ttl
+            .zip(header.expires)
+            .is_some_and(|(ttl, end)| end > now.after(ttl));
+        let is_stranded =
+            outlives_ttl && is_retry_queue(queue) && queue.attributes.load().process.is_none();
+        if !is_stranded || header.group.is_some() || self.is_guarded_by_id(message) {
+            return Ok(None);
+        }
+        let mut put = self.replacement(message, queue.name.clone())?;
+        put.header.expires = self.inherited_expiry(&queue.name, header);
+        self.apply_lifetime(queue, now, &mut put);
         Ok(Some(put))
     }
 }

@@ -341,3 +341,43 @@ fn an_import_strands_no_message_on_a_retry_queue() {
     declare(rig, "q", &[ttl, TO_DEFAULT, dead_letters_to("work")]);
     assert_eq!(import_to(rig, "q", &["a"]), Err(Code::InvalidParameter));
 }
+
+#[test]
+fn a_redrive_to_a_quorum_queue_makes_a_message_persistent() {
+    let (rig, ttl) = (&mut Rig::new(), ("x-message-ttl", Integer(100)));
+    declare(rig, "q", &[("x-queue-type", Text("quorum"))]);
+    declare(rig, "source", &[ttl, TO_DEFAULT, dead_letters_to("q")]);
+    rig.define("q", &[("put", "disabled")]);
+    let properties = Properties {
+        delivery_mode: Some(1),
+        ..Properties::default()
+    };
+    let publication = Publication::new("", "source", &properties.encode()).expect("well formed");
+    rig.put_with(
+        "source",
+        "a",
+        options_of(publication).expect("valid properties"),
+    );
+    rig.advance(100);
+    assert_eq!(redrive(rig), (1, 0));
+    assert!(rig.browse("q")[0].message.header.persistent);
+}
+
+#[test]
+fn a_release_starts_the_time_to_live_on_a_retry_queue() {
+    let (rig, ttl) = (&mut Rig::new(), ("x-message-ttl", Integer(500)));
+    declare(rig, "work", &[]);
+    declare(rig, "wait", &[ttl, TO_DEFAULT, dead_letters_to("work")]);
+    let delayed = PutOptions {
+        delay: Some(60_000),
+        expiry: Some(120_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("wait", "a", delayed);
+    let (handle, id) = (rig.handle.clone(), rig.browse("wait")[0].message.header.id);
+    rig.ask(handle.messages().release(&name("wait"), id))
+        .expect("a release");
+    assert_eq!(rig.depth("wait"), 1);
+    rig.advance(500);
+    assert_eq!(rig.bodies("work"), ["a"]);
+}
