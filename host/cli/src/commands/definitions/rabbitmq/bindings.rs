@@ -4,7 +4,7 @@ use oncue_core::definition::Raw;
 use oncue_core::exchange::{Argument, Arguments, Binding, Destination, ExchangeTable};
 use oncue_core::names::QueueName;
 
-use super::{Import, Skipped, check_arguments, exchange_name, fields, text};
+use super::{Import, Skipped, check_arguments, check_texts, exchange_name, fields, text};
 
 impl Import {
     /// Adds a binding to the import. If one of its exchanges is neither in the file nor `built_in`,
@@ -36,9 +36,19 @@ impl Import {
     /// Parses a binding from a RabbitMQ export. Returns `None` for a binding of the default
     /// exchange, which reaches every queue without bindings.
     pub(super) fn read_binding(&self, entry: &Raw) -> Result<Option<Binding>, String> {
+        check_texts(
+            entry,
+            &[
+                "vhost",
+                "source",
+                "destination",
+                "destination_type",
+                "routing_key",
+            ],
+        )?;
         let topology = &self.topology;
         let exchange = |field: &str| {
-            let given = text(entry, field).unwrap_or_default();
+            let given = text(entry, field).ok_or_else(|| format!("it has no {field}"))?;
             let name = exchange_name(given)?;
             // The host's exchange of that name may route differently from a skipped one.
             let is_skipped = |it: &Skipped| it.what == "exchange" && it.name == given;
@@ -57,10 +67,15 @@ impl Import {
         }
         let destination = match text(entry, "destination_type") {
             Some("exchange") => Destination::Exchange(exchange("destination")?),
-            _ => {
+            None | Some("queue") => {
                 let queue = QueueName::from_amqp(text(entry, "destination").unwrap_or_default());
                 let queue = queue.ok().filter(|it| topology.declared.contains_key(it));
                 Destination::Queue(queue.ok_or("its queue is not imported")?)
+            }
+            Some(other) => {
+                return Err(format!(
+                    "its \"destination_type\" is {other:?}; use \"queue\" or \"exchange\""
+                ));
             }
         };
         check_arguments(entry)?;

@@ -147,6 +147,27 @@ fn text<'a>(entry: &'a Raw, name: &str) -> Option<&'a str> {
     }
 }
 
+/// Fails if one of the named fields has a value other than a string or null, because [`text`] would
+/// treat that field as missing.
+fn check_texts(entry: &Raw, names: &[&str]) -> Result<(), String> {
+    for name in names {
+        if !matches!(entry.get(name), None | Some(Raw::Null | Raw::Text(_))) {
+            return Err(format!("its \"{name}\" is not a string; write it as one"));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a section of the file is not a list, because its entries would be silently ignored.
+fn check_lists(file: &Raw) -> Result<(), String> {
+    for name in CONVERTED.into_iter().chain(["vhosts", "policies"]) {
+        if !matches!(file.get(name), None | Some(Raw::Null | Raw::List(_))) {
+            return Err(format!("\"{name}\" is not a JSON array; write it as one"));
+        }
+    }
+    Ok(())
+}
+
 /// Reads the boolean field `name`, or returns `default` if it is missing or null. The strings
 /// `"true"` and `"false"` are accepted too, because generated files may quote them.
 fn flag(entry: &Raw, name: &str, default: bool) -> Result<bool, String> {
@@ -179,14 +200,15 @@ fn fields<'a>(entry: &'a Raw, name: &str) -> &'a [(String, Raw)] {
     }
 }
 
-/// Fails if an entry's `arguments` is a non-empty list or string instead of a JSON object, because
+/// Fails if an entry's `arguments` is any non-empty value other than a JSON object, because
 /// the arguments would be silently dropped. An empty list is accepted, because old exports write an
 /// empty table as `[]`.
 fn check_arguments(entry: &Raw) -> Result<(), String> {
     let is_unreadable = match entry.get("arguments") {
         Some(Raw::List(items)) => !items.is_empty(),
         Some(Raw::Text(text)) => !text.is_empty(),
-        _ => false,
+        Some(Raw::Boolean(_) | Raw::Integer(_) | Raw::Float(_)) => true,
+        None | Some(Raw::Null | Raw::Table(_)) => false,
     };
     if is_unreadable {
         return Err("its \"arguments\" are not a JSON object; write them as one".to_owned());
@@ -217,8 +239,10 @@ fn choose_vhost<'a>(file: &'a Raw, wanted: Option<&'a str>) -> Result<Option<&'a
 /// Converts the definitions of one virtual host.
 ///
 /// # Errors
-/// Fails if the file has several virtual hosts and `vhost` selects none of them.
+/// Fails if the file has several virtual hosts and `vhost` selects none of them, or if one of its
+/// sections is not a list.
 pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String> {
+    check_lists(file)?;
     let vhost = choose_vhost(file, vhost)?;
     let is_ours =
         |entry: &&Raw| vhost.is_none() || text(entry, "vhost").is_none_or(|it| Some(it) == vhost);
@@ -233,7 +257,7 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
         let added = add_exchange(&mut import.topology, &built_in, entry);
         import.note("exchange", name_of(entry), added);
     }
-    let default_type = defaults_to_quorum(file, vhost).then_some("quorum");
+    let default_type = default_queue_type(file, vhost);
     for entry in ours("queues") {
         let added = add_queue(&mut import.topology, entry, default_type);
         import.note("queue", name_of(entry), added);
@@ -262,9 +286,9 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
             import.note(what, name, Err(reason.to_owned()));
         }
     }
-    if default_type.is_some() {
+    if let Some(kind) = default_type {
         let reason = Err(NO_DEFAULT_TYPE.to_owned());
-        import.note("default queue type", "quorum".to_owned(), reason);
+        import.note("default queue type", kind.to_owned(), reason);
     }
     for name in list(file, "vhosts").iter().map(name_of) {
         if vhost.is_some_and(|chosen| chosen != name) {
@@ -276,16 +300,17 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
     Ok(import)
 }
 
-/// Returns whether the virtual host creates quorum queues for clients that name no queue type. The
+/// Returns the virtual host's default queue type, or `None` if its default is a classic queue. The
 /// export of a single virtual host has that setting at its top level.
-fn defaults_to_quorum(file: &Raw, vhost: Option<&str>) -> bool {
+fn default_queue_type<'a>(file: &'a Raw, vhost: Option<&str>) -> Option<&'a str> {
     let listed = list(file, "vhosts").iter();
     let chosen = listed.filter(|entry| vhost.is_none() || text(entry, "name") == vhost);
     chosen
         .chain([file])
         .flat_map(|entry| [Some(entry), entry.get("metadata")])
         .flatten()
-        .any(|entry| text(entry, "default_queue_type") == Some("quorum"))
+        .filter_map(|entry| text(entry, "default_queue_type"))
+        .find(|kind| !matches!(*kind, "" | "classic" | "undefined"))
 }
 
 fn policy_reason(policy: &Raw) -> String {
@@ -314,6 +339,7 @@ fn add_exchange(
     built_in: &ExchangeTable,
     entry: &Raw,
 ) -> Result<(), String> {
+    check_texts(entry, &["name", "vhost", "type"])?;
     let name = exchange_name(text(entry, "name").ok_or("it has no name")?)?;
     if built_in.get(&name).is_some() {
         return Ok(());
@@ -328,6 +354,9 @@ fn add_exchange(
     let kind = text(entry, "type")
         .unwrap_or("direct")
         .parse::<ExchangeKind>();
+    if let Some(arguments) = entry.get("arguments") {
+        check_texts(arguments, &["alternate-exchange"])?;
+    }
     let alternate = entry
         .get("arguments")
         .and_then(|it| text(it, "alternate-exchange"));
@@ -350,6 +379,7 @@ fn add_queue(
     entry: &Raw,
     default_type: Option<&str>,
 ) -> Result<(), String> {
+    check_texts(entry, &["name", "vhost", "type"])?;
     let name = text(entry, "name").ok_or("it has no name")?;
     let name = QueueName::from_amqp(name).map_err(|error| error.to_string())?;
     if name.is_reserved() || name.as_str().starts_with(SERVER_PREFIX) {

@@ -98,3 +98,17 @@ fn an_untyped_queue_gets_the_default_type_of_its_virtual_host() {
     let kinds = Vec::from_iter(declared.values().map(|it| it.arguments.kind));
     assert_eq!(kinds, [Quorum, Classic, Classic]);
 }
+
+#[test]
+fn wrong_field_types_and_default_streams_are_reported() {
+    let file = r#"{"default_queue_type": "stream",
+        "exchanges": [{"name": "a", "type": 1},
+                      {"name": "b", "arguments": {"alternate-exchange": 1}}],
+        "queues": [{"name": "q", "type": "classic"}, {"name": "c"},
+                   {"name": "d", "type": "classic", "arguments": 1}],
+        "bindings": [{"source": "amq.direct", "destination": "q", "routing_key": 404}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    let skipped = convert(&file, None).expect("an import").skipped;
+    let names = Vec::from_iter(skipped.iter().map(|it| it.name.as_str()));
+    assert_eq!(names, ["a", "b", "c", "d", "amq.direct -> q", "stream"]);
+}
