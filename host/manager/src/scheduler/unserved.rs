@@ -39,10 +39,15 @@ pub(super) fn unserved_text(catalog: &Catalog, reason: &HoldReason) -> String {
 /// only the default trigger gets no warning, because external consumers may read it.
 pub(super) fn unserved_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
     let reason = catalog.unserved(entry)?;
+    // Applying the output of `export --all` makes the default trigger explicit.
+    let is_for_clients = || {
+        entry.attributes.trigger == TriggerType::First
+            && (catalog.shared.queue_state(&entry.name)).is_some_and(|it| it.declared.is_some())
+    };
     let what = if entry.attributes.schedule.is_some() {
         "a schedule"
     } else if entry.attributes.process.is_some()
-        || entry.definition.origin("trigger") != Origin::Default
+        || (entry.definition.origin("trigger") != Origin::Default && !is_for_clients())
     {
         "a trigger"
     } else {
