@@ -291,6 +291,8 @@ fn unbind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
     let given = args.argument.iter();
     let given = given.map(|(name, value)| (name.clone(), argument_of_text(value)));
     let binding = binding_of(args, Arguments(given.collect()))?;
+    let source = binding.source.as_str();
+    let was_visible = !dangling::is_missing(context, &["exchanges", source]);
     let request = Request::post(&["bindings", "remove"]).json(&binding_to_raw(&binding));
     let answer = context.client.ask(request)?;
     if !decode::<BindingChanged>(&answer)?.changed {
@@ -299,6 +301,15 @@ fn unbind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
              key and arguments"
         );
         return Err(Failure::new(Exit::NotFound, message));
+    }
+    if was_visible && dangling::is_missing(context, &["exchanges", source]) {
+        context.screen.say(&format!(
+            "warning: auto-delete exchange \"{name}\" lost its last binding, so it is deleted \
+             together with any bindings that led to it",
+            name = binding.source
+        ));
+        dangling::warn_of_dead_lettering(context, source);
+        dangling::warn_of_alternates(context, source);
     }
     done(
         context,
