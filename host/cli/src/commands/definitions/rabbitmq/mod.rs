@@ -392,7 +392,12 @@ fn add_queue(
     let arguments = fields(entry, "arguments").iter();
     let arguments = arguments.map(|(name, value)| (name.as_str(), declaration_argument(value)));
     // An argument takes precedence over the queue's type, and that over the virtual host's default.
-    let kind = text(entry, "type")
+    let own_type = entry
+        .get("arguments")
+        .and_then(|it| text(it, "x-queue-type"));
+    let kind = own_type
+        .filter(|it| *it != "undefined")
+        .or_else(|| text(entry, "type"))
         .or(default_type)
         .map(|kind| ("x-queue-type", ArgumentValue::Text(kind)));
     let auto_delete = flag(entry, "auto_delete", false)?;

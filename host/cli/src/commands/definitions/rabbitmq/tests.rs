@@ -104,7 +104,7 @@ fn wrong_field_types_and_default_streams_are_reported() {
     let file = r#"{"default_queue_type": "stream",
         "exchanges": [{"name": "a", "type": 1},
                       {"name": "b", "arguments": {"alternate-exchange": 1}}],
-        "queues": [{"name": "q", "type": "classic"}, {"name": "c"},
+        "queues": [{"name": "q", "arguments": {"x-queue-type": "classic"}}, {"name": "c"},
                    {"name": "d", "type": "classic", "arguments": 1}],
         "bindings": [{"source": "amq.direct", "destination": "q", "routing_key": 404}]}"#;
     let file: Raw = serde_json::from_str(file).expect("JSON");
