@@ -53,6 +53,9 @@ fn stopped_retrying_and_idle_are_told_apart_everywhere() {
     paris.says("exchange bind amq.fanout orders@berlin", 0, "is added");
     paris.says("channel delete berlin", 4, "[queue-in-use]");
     paris.says("exchange unbind amq.fanout orders@berlin", 0, "");
+    paris.says("exchange define x --type fanout --auto-delete", 0, "");
+    paris.says("exchange bind x orders@berlin", 0, "is added");
+    paris.says("exchange unbind x orders@berlin", 0, "so it is deleted");
     paris.says("channel delete berlin", 0, "is deleted");
     paris.says("channel show berlin", 3, "[unknown-channel]");
 }

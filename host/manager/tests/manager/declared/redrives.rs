@@ -381,3 +381,13 @@ fn a_release_starts_the_time_to_live_on_a_retry_queue() {
     rig.advance(500);
     assert_eq!(rig.bodies("work"), ["a"]);
 }
+
+#[test]
+fn an_explicit_default_trigger_needs_no_handler() {
+    let rig = &mut Rig::new();
+    declare(rig, "q", &[]);
+    for (trigger, warnings) in [("first", 0), ("every", 1)] {
+        rig.define("q", &[("trigger", trigger)]);
+        assert_eq!(rig.queue("q").warnings.len(), warnings, "{trigger}");
+    }
+}
