@@ -33,6 +33,8 @@ pub(super) enum Ending {
     /// The client missed two heartbeats.
     Silent,
     Lost(io::Error),
+    /// The client disconnected after this host had failed to send heartbeats in time.
+    HostSuspended,
     /// The connection was relayed by a follower host, and the tunnel from that host ended without a
     /// report that the client had disconnected. The follower is assumed to have failed.
     FollowerLost(io::Error),
@@ -115,7 +117,7 @@ impl Connection<'_> {
                 }
                 () = keep_writing(&mut socket, &output, false) => None,
             },
-            Ending::Silent | Ending::Lost(_) => None,
+            Ending::Silent | Ending::Lost(_) | Ending::HostSuspended => None,
             Ending::FollowerLost(_) | Ending::FollowerSilent => None,
         };
         output.close(last_frame.as_deref().unwrap_or_default());
@@ -156,6 +158,10 @@ impl Connection<'_> {
             Ending::Lost(error) => {
                 tracing::debug!(%address, %error, "AMQP connection lost");
                 End::Lost
+            }
+            Ending::HostSuspended => {
+                tracing::debug!(%address, "AMQP connection lost while the host was suspended");
+                End::Interrupted
             }
             Ending::FollowerLost(error) => {
                 tracing::debug!(%address, %error, "AMQP connection lost with its follower");

@@ -15,6 +15,7 @@ mod liveness;
 mod memory;
 mod open;
 mod opening;
+mod suspension;
 
 pub(crate) use self::liveness::{Liveness, Verdict};
 pub(crate) use self::opening::{HANDSHAKE_TIME, refuse, serve};

@@ -19,6 +19,7 @@ use super::channels::Channels;
 use super::closing::Ending;
 use super::liveness::{CONTENT_TIME, Liveness, Verdict};
 use super::memory::{ALLOWANCE, Memory, Shortage};
+use super::suspension::Suspension;
 use crate::codec::methods::ConnectionUpdateSecret;
 use crate::codec::{self, Frame, FrameKind, LongStr, Method};
 use crate::link::{Blocked, Client, End, Event, Output, Publish};
@@ -67,6 +68,7 @@ pub(super) struct Connection<'a> {
     replies: BytesMut,
     frame_max: u32,
     liveness: Liveness,
+    suspension: Suspension,
     /// Set while the connection waits for memory from the host's pool. It holds the time at which
     /// the wait began and, once the client has been notified, the `connection.blocked` guard.
     starved: Option<(Instant, Option<Blocked>)>,
@@ -110,6 +112,7 @@ impl<'a> Connection<'a> {
             replies: BytesMut::new(),
             frame_max,
             liveness: Liveness::new(negotiated.heartbeat),
+            suspension: Suspension::new(negotiated.heartbeat, Instant::now()),
             starved: None,
         }
     }
@@ -130,6 +133,11 @@ impl<'a> Connection<'a> {
                 Ending::Forced(error, End::Interrupted)
             }
             Err(Ending::Lost(error)) if is_relayed => Ending::FollowerLost(error),
+            Err(Ending::Lost(_) | Ending::Requested(End::Lost))
+                if self.suspension.is_recent(Instant::now()) =>
+            {
+                Ending::HostSuspended
+            }
             Err(ending) => ending,
         };
         self.starved = None;
@@ -308,6 +316,7 @@ impl<'a> Connection<'a> {
     }
 
     fn tick(&mut self, pause: Option<Pause>) -> Result<(), Ending> {
+        self.suspension.tick(Instant::now());
         let is_behind = pause == Some(Pause::Memory(Shortage::Backlog));
         if is_behind || self.machine.assembling() <= ALLOWANCE {
             self.liveness.finished_message();
