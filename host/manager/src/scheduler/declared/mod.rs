@@ -3,6 +3,7 @@
 //! A declaration is stored in a row of its own, which is written and deleted together with the
 //! queue's definition.
 
+mod barrier;
 pub(super) mod conflicts;
 mod creation;
 mod deletion;
@@ -22,6 +23,7 @@ use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::Recovered;
 use serde::{Deserialize, Serialize};
 
+use self::barrier::Barrier;
 use self::deletion::Deletions;
 use self::discarding::Discarding;
 use super::context::Context;
@@ -143,6 +145,9 @@ pub(crate) struct DeclaredTable {
     timers: BTreeSet<(Timestamp, QueueName)>,
     /// When the timers were last checked.
     last_turn: Option<Timestamp>,
+    /// Whether the store refused writes when the timers were last checked.
+    was_store_stopped: bool,
+    barrier: Barrier,
     /// The queues that may be beyond their length limit, or have overdue messages.
     too_long: BTreeMap<QueueName, Arc<QueueState>>,
     pub(super) deletions: Deletions,
@@ -314,10 +319,14 @@ impl DeclaredTable {
     /// Begins to delete the queues that have been unused for as long as their `x-expires`.
     fn expire_unused(&mut self, cx: &Context, now: Timestamp) {
         let previous = self.last_turn.replace(now);
-        if previous.is_some_and(|time| now.since(time) > MAX_TURN_GAP) {
+        let is_stopped = cx.catalog.host.store_stopped;
+        let has_resumed = std::mem::replace(&mut self.was_store_stopped, is_stopped) && !is_stopped;
+        if has_resumed || previous.is_some_and(|time| now.since(time) > MAX_TURN_GAP) {
             self.renew_all(&cx.shared, now);
         }
-        while let Some((_, name)) = self.timers.first().filter(|it| it.0 <= now).cloned() {
+        while self.barrier.poll(&cx.shared, now)
+            && let Some((_, name)) = self.timers.first().filter(|it| it.0 <= now).cloned()
+        {
             let queue = cx.shared.queue_state(&name);
             let next = queue.and_then(|queue| {
                 let expires = queue.declaration()?.arguments.expires?;
@@ -326,6 +335,10 @@ impl DeclaredTable {
                     used => used.after(expires),
                 };
                 if end > now {
+                    return Some(end);
+                }
+                self.barrier.cover(&cx.shared, end, now);
+                if !self.barrier.poll(&cx.shared, now) {
                     return Some(end);
                 }
                 if may_owe_dead_letters(cx, &queue, end) {
@@ -346,7 +359,7 @@ impl DeclaredTable {
         let expiry = self.timers.first().map(|(time, _)| *time);
         let length = (!self.too_long.is_empty()).then(|| now.after(RECHECK));
         let times = [
-            expiry,
+            expiry.and_then(|time| self.barrier.postpone(time)),
             length,
             self.deletions.next_turn(),
             self.discarding.next_turn(),

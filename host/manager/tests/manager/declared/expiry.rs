@@ -115,3 +115,23 @@ fn a_queue_does_not_expire_while_the_host_is_suspended_or_stopping() {
     rig.advance(2_000);
     assert!(is_stored(&rig, "longer"));
 }
+
+#[test]
+fn a_client_can_renew_a_queue_after_commits_have_stalled() {
+    let (mut rig, faulty) = Rig::faulty();
+    for queue in ["used", "unused"] {
+        declare(&mut rig, queue, &[("x-expires", Integer(1_000))]);
+    }
+    faulty.stall();
+    rig.advance(1_000);
+    rig.advance(400);
+    faulty.resume();
+    rig.settle();
+    for _ in 0..10 {
+        rig.advance(500);
+        let (declared, client) = (rig.handle.declared(), Connection::default());
+        declared.inspect(&name("used"), &client).unwrap();
+    }
+    assert!(is_stored(&rig, "used"));
+    assert!(!is_stored(&rig, "unused"));
+}
