@@ -13,7 +13,7 @@ use oncue_core::unit_of_work::Put;
 
 use super::share::SHARE_BYTES;
 use super::{DeclaredQueue, Reservations, SHORT_TTL};
-use crate::contract::amqp::{own_delay, own_expiry};
+use crate::contract::amqp::own_expiry;
 use crate::contract::error::ApiError;
 use crate::queues::{ManagerState, QueueState};
 
@@ -289,15 +289,6 @@ impl ManagerState {
         let own = recorded_own_expiry(header).or_else(published)?;
         Some(expires.max(header.put_time.after(own)))
     }
-}
-
-/// Returns whether a message had at most [`DELIVERY_TTL`] between becoming due and expiring. The
-/// header does not record the due time, so only the delay of an AMQP publish is known.
-pub(super) fn is_short_lived(queue: &Declaration, header: &Header) -> bool {
-    let lifetime = header.expires.map(|time| time.since(header.put_time));
-    let after_delay = || lifetime?.checked_sub(own_delay(header.amqp.as_ref()?)?);
-    let limits = [lifetime, after_delay(), queue.arguments.message_ttl];
-    limits.into_iter().flatten().any(|ttl| ttl <= DELIVERY_TTL)
 }
 
 /// Saves a message's own time to live, `lifetime`, in a property, from which

@@ -41,7 +41,7 @@ impl Loss {
             Self::Full => "a dead letter arrived while the queue was at its length limit",
             Self::Unsent => {
                 "the message expired or exceeded the length limit while it was waiting to be sent \
-                 to a slow consumer"
+                 to a consumer that had prefetch credit"
             }
             Self::Unhandled => {
                 "the message expired or exceeded the length limit before the queue's handler \
@@ -65,8 +65,8 @@ impl Loss {
             Self::TooManyCopies => "bind fewer queues to the dead-letter exchanges",
             Self::Full => "drain the queue, or declare it with a higher limit",
             Self::Unsent => {
-                "find the consumer (oncue consumer list) and make it read from its connection \
-                 faster, or declare the queue with higher limits or a dead-letter exchange"
+                "check whether the store or the host stalled, or a consumer is slow (oncue \
+                 consumer list), or declare the queue with higher limits or a dead-letter exchange"
             }
             Self::Unhandled => {
                 "check whether the handler is paused, slow or failing, or declare the queue with \

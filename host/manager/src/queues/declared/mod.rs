@@ -455,12 +455,7 @@ impl ManagerState {
             return false;
         }
         let usage = self.consumers.usage(&queue.name);
-        if usage.credit == 0 {
-            return usage.is_limited_by_memory;
-        }
-        // A short time to live can end while the message is being written.
-        let is_short = |it: &Declaration| admission::is_short_lived(it, header);
-        header.group.is_none() && queue.declaration().is_some_and(is_short)
+        usage.credit > 0 || usage.is_limited_by_memory
     }
 
     /// Hides a declared queue from clients, and has the scheduler delete it with its messages.

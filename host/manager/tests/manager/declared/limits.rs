@@ -180,6 +180,7 @@ fn a_delayed_message_with_an_immediate_time_to_live_is_delivered_or_reported() {
         (10, 60_000, 20),
         (60_000, 501, 20),
         (0, 60_000, 250),
+        (1_000, 60_000, 1_400),
     ];
     for (ttl, expiry, lateness) in cases {
         let rig = &mut Rig::new();
