@@ -121,13 +121,6 @@ pub(crate) fn own_expiry(publication: &Publication) -> Option<Millis> {
     expiration(publication.properties().expiration?).ok()
 }
 
-/// Returns the delay that a message's publisher gave it, in milliseconds.
-pub(crate) fn own_delay(publication: &Publication) -> Option<Millis> {
-    let headers = publication.properties().headers?;
-    let (_, value) = headers.entries().find(|it| it.0 == DELAY.as_bytes())?;
-    value.text()?.parse().ok()
-}
-
 /// Applies a header that sets an option of the put, or that carries a trace context.
 fn apply_header(options: &mut PutOptions, name: &str, value: RawValue<'_>) -> Result<(), ApiError> {
     let invalid = |wanted: &str| {
