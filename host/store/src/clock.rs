@@ -117,6 +117,7 @@ pub struct ManualClock {
     /// The wall-clock time is computed as `ran + offset`, so advancing `ran` advances both clocks.
     offset: AtomicU64,
     ran: AtomicU64,
+    tick: AtomicU64,
     slept: AtomicU64,
     boots: AtomicU64,
     advanced: Notify,
@@ -130,6 +131,7 @@ impl ManualClock {
         Self {
             offset: AtomicU64::new(start.0.wrapping_sub(1)),
             ran: AtomicU64::new(1),
+            tick: AtomicU64::new(0),
             slept: AtomicU64::new(0),
             boots: AtomicU64::new(0),
             advanced: Notify::new(),
@@ -159,6 +161,12 @@ impl ManualClock {
         self.advanced.notify_waiters();
     }
 
+    /// Makes every reading advance the clock by `millis`, without firing timers. This exposes code
+    /// that expects two readings to be equal.
+    pub fn advance_on_read(&self, millis: Millis) {
+        self.tick.store(millis, Ordering::SeqCst);
+    }
+
     /// Simulates a suspended machine: the wall clock and the uptime advance, but the monotonic time
     /// does not.
     pub fn suspend(&self, millis: Millis) {
@@ -178,7 +186,8 @@ impl Clock for ManualClock {
     }
 
     fn ran(&self) -> Millis {
-        self.ran.load(Ordering::SeqCst)
+        let tick = self.tick.load(Ordering::SeqCst);
+        self.ran.fetch_add(tick, Ordering::SeqCst)
     }
 
     fn stopwatch(&self) -> Duration {

@@ -105,6 +105,8 @@ pub(super) struct Arrivals<'a> {
     /// The number of puts collected so far, by queue.
     added: BTreeMap<QueueName, u64>,
     expired: u64,
+    /// The time from which the remaining delays and expiries of the batch count.
+    arrival: Timestamp,
 }
 
 impl<'a> Arrivals<'a> {
@@ -122,6 +124,7 @@ impl<'a> Arrivals<'a> {
             groups: BlockedGroups::new(shared, from),
             added: BTreeMap::new(),
             expired: 0,
+            arrival: shared.now(),
         }
     }
 
@@ -167,7 +170,7 @@ impl<'a> Arrivals<'a> {
     /// validation errors if the message's header is invalid. No queue defaults are applied, because
     /// the sender has applied its own.
     pub(super) fn put_of(&self, carried: &Carried) -> Result<(Put, Option<String>), ApiError> {
-        let (shared, now) = (self.shared, self.shared.now());
+        let (shared, now) = (self.shared, self.arrival);
         let mut options = carried.options();
         options.reply_to = options
             .reply_to
@@ -368,16 +371,12 @@ impl<'a> Arrivals<'a> {
         let depth = route.queue.depth() + self.added.get(&queue).unwrap_or(&0);
         if depth >= max {
             self.shared.refused_for_room(&queue);
-            let full = CommitError::QueueFull {
-                queue: queue.clone(),
-                depth,
-                max,
-            };
-            let why = full.to_string();
+            let why = route.queue.full_error(depth, max).message;
             return Err(Obstacle::Full { queue, why });
         }
         if route.queue.declared.is_some() {
-            let admitted = self.shared.admit_unreserved(&route.queue, put, &self.puts);
+            let admitted =
+                (self.shared).admit_unreserved(&route.queue, self.arrival, put, &self.puts);
             admitted.map_err(|error| match error.code {
                 Code::QueueFull => Obstacle::Full {
                     queue: queue.clone(),

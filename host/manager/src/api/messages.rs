@@ -145,7 +145,12 @@ impl Handle {
     /// batch itself in the queue's depth, and does not say when a batch is too large to ever fit.
     #[cold]
     fn put_error(&self, error: CommitError, queue_states: &QueueStates) -> ApiError {
-        let CommitError::QueueFull { queue, max, .. } = &error else {
+        let CommitError::QueueFull {
+            queue,
+            max,
+            depth: stored,
+        } = &error
+        else {
             self.shared.note_refusal(&error);
             return error.into();
         };
@@ -155,20 +160,25 @@ impl Handle {
                 (count, depth) = (count + 1, state.depth());
             }
         });
+        let state = self.shared.queue_state(queue);
+        let raise = state
+            .as_ref()
+            .map_or("raise max-depth", |it| it.depth_limit_hint(*max));
         if *max > 0 && count > *max {
             let detail = format!(
                 "the batch has {count} messages for queue \"{queue}\", whose max-depth is {max}; \
-                 send smaller batches, or raise max-depth"
+                 send smaller batches, or {raise}"
             );
             return ApiError::new(Code::UnitTooLarge, detail);
         }
         self.shared.note_refusal(&error);
         if count < 2 || depth >= *max {
-            return error.into();
+            let full = state.map(|it| it.full_error(*stored, *max));
+            return full.unwrap_or_else(|| error.into());
         }
         let detail = format!(
             "queue \"{queue}\" is too full for {count} more messages (depth {depth} of {max}); \
-             raise max-depth or drain it"
+             {raise} or drain it"
         );
         ApiError::new(Code::QueueFull, detail)
     }

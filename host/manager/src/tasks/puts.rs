@@ -24,6 +24,7 @@ use crate::contract::put::{is_refused_by, property_bytes, valid_key};
 use crate::contract::reply::{self, NO_REQUEST, REPLY_LIFETIME, is_reply_queue};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
+use crate::queues::QueueState;
 use crate::queues::request_secret::RequestTagger;
 use crate::queues::route::Route;
 
@@ -173,7 +174,7 @@ impl Task {
         self.memory.admit_output(&self.shared, &unit, bytes)?;
         if depth >= attributes.max_depth {
             self.shared.refused_for_room(&queue_state.name);
-            return Err(queue_full(&queue_state.name, depth, own, attributes.max_depth).into());
+            return Err(queue_full(queue_state, depth, own, attributes.max_depth).into());
         }
         let inherited = (request.options.expiry).filter(|_| request.options.inherits_expiry);
         unit.has_delays |= request.options.delay.is_some();
@@ -189,7 +190,12 @@ impl Task {
             return Ok(known);
         }
         if queue_state.declared.is_some() {
-            let admitted = (self.shared).admit_unreserved(queue_state, &mut put, &unit.puts);
+            let admitted = (self.shared).admit_unreserved(
+                queue_state,
+                put.header.put_time,
+                &mut put,
+                &unit.puts,
+            );
             admitted.map_err(beyond_declared_limit)?;
             unit.note_destination(queue_state);
         }
@@ -521,14 +527,13 @@ fn beyond_declared_limit(error: ApiError) -> PortError {
 /// Returns the error for a put to a full queue. `own` is how many of the `depth` messages are
 /// uncommitted puts of the current unit of work.
 #[cold]
-fn queue_full(queue: &QueueName, depth: u64, own: u64, max: u64) -> PortError {
-    let fix = if own > 0 && own >= max {
-        "the handler's own uncommitted puts would fill the queue. Put fewer messages in one unit \
-         of work, or raise max-depth"
-    } else {
-        "raise max-depth or drain it"
-    };
+fn queue_full(queue: &QueueState, depth: u64, own: u64, max: u64) -> PortError {
+    if own == 0 || own < max {
+        return PortError::Full(queue.full_error(depth, max).message);
+    }
+    let (name, raise) = (&queue.name, queue.depth_limit_hint(max));
     PortError::Full(format!(
-        "queue \"{queue}\" is full (depth {depth} of {max}); {fix} [queue-full]"
+        "queue \"{name}\" is full (depth {depth} of {max}); the handler's own uncommitted puts \
+         would fill the queue. Put fewer messages in one unit of work, or {raise} [queue-full]"
     ))
 }

@@ -163,12 +163,16 @@ impl ManagerState {
     /// This reserves no space on the queue, because a handler may keep its unit of work open for a
     /// long time.
     ///
+    /// `arrival` must be the clock reading from which the put's delay and expiry were computed. A
+    /// later reading would make the queue's time to live look like the message's own.
+    ///
     /// # Errors
     /// `queue-full`, or `too-large` if the message would not even fit into the empty queue.
     #[cold]
     pub(crate) fn admit_unreserved(
         &self,
         queue: &QueueState,
+        arrival: Timestamp,
         put: &mut Put,
         earlier: &[Put],
     ) -> Result<(), ApiError> {
@@ -194,7 +198,7 @@ impl ManagerState {
             }
         }
         queue.apply_priority(&mut put.header);
-        self.apply_lifetime(queue, self.now(), put);
+        self.apply_lifetime(queue, arrival, put);
         Ok(())
     }
 
@@ -328,6 +332,28 @@ pub(crate) fn show_own_expiry(header: &mut Header, is_queue_lifetime: impl FnOnc
 }
 
 impl QueueState {
+    /// Returns the advice for raising the depth limit `max`, which may come from a declaration.
+    pub(crate) fn depth_limit_hint(&self, max: u64) -> &'static str {
+        let is_declared = self.declaration().is_some_and(|it| {
+            it.arguments.max_length.is_some()
+                && it.arguments.rejects_publishes()
+                && it.max_depth() == max
+        });
+        match is_declared {
+            true => "recreate the queue with a higher x-max-length",
+            false => "raise max-depth",
+        }
+    }
+
+    /// Returns the error for a put that finds the queue at its depth limit `max`.
+    #[cold]
+    pub(crate) fn full_error(&self, depth: u64, max: u64) -> ApiError {
+        let (queue, raise) = (&self.name, self.depth_limit_hint(max));
+        let text =
+            format!("queue \"{queue}\" is full (depth {depth} of {max}); {raise} or drain it");
+        ApiError::new(Code::QueueFull, text)
+    }
+
     /// Converts a message's priority to the level at which a declared queue stores it. The sender's
     /// value remains available as [`Header::own_priority`].
     pub(crate) fn apply_priority(&self, header: &mut Header) {

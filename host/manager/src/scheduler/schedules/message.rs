@@ -52,7 +52,7 @@ pub(super) fn scheduled_put(
         crate::contract::put::build(request, attributes, now, id, Some(PUT_BY.to_owned()))?;
     put.max_depth = Some(attributes.max_depth);
     if let Some(state) = shared.queue_state(queue) {
-        shared.admit_unreserved(&state, &mut put, &[])?;
+        shared.admit_unreserved(&state, now, &mut put, &[])?;
     }
     // The key prevents a duplicate if the commit's result is lost. It includes the skew, because a
     // time that repeats after a clock change is a new run.

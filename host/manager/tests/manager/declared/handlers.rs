@@ -253,3 +253,44 @@ fn an_exclusive_consumer_is_refused_if_the_trigger_ignores_consumers() {
     let error = open(rig).subscribe(request).unwrap_err();
     assert_eq!(error.code, Code::ConsumerConflict);
 }
+
+#[test]
+fn a_clock_tick_during_a_put_does_not_change_its_lifetime() {
+    for (delay, expiry, lifetime) in [(Some(200), None, 4_200), (None, Some(60_000), 4_000)] {
+        let rig = &mut Rig::new();
+        declare(rig, "q", &[("x-message-ttl", Integer(4_000))]);
+        rig.trigger_plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+        rig.put("in", "x");
+        let task = rig.task_of("in");
+        rig.got(&task);
+        for tick in [1, 0] {
+            rig.clock.advance_on_read(tick);
+            let options = PutOptions {
+                delay,
+                expiry,
+                ..PutOptions::default()
+            };
+            task.put(request("q", "m", options)).unwrap();
+        }
+        rig.end(&task, CallEnd::Ok);
+        let headers = Vec::from_iter(rig.browse("q").into_iter().map(|it| it.message.header));
+        assert_eq!(headers[0].expires, headers[1].expires);
+        for header in headers {
+            assert_eq!(header.expires, Some(header.put_time.after(lifetime)));
+            assert!(expiry.is_some() || header.properties.is_empty());
+        }
+    }
+}
+
+#[test]
+fn a_put_beyond_the_declared_length_names_that_limit() {
+    let rig = &mut Rig::new();
+    let overflow = ("x-overflow", Text("reject-publish"));
+    declare(rig, "q", &[("x-max-length", Integer(1)), overflow]);
+    rig.put("q", "a");
+    rig.trigger_plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+    rig.put("in", "x");
+    let task = rig.task_of("in");
+    let refused = task.put(request("q", "b", PutOptions::default()));
+    assert!(matches!(refused, Err(PortError::Full(text)) if text.contains("x-max-length")));
+}
