@@ -47,6 +47,11 @@ pub(super) fn consumer_priority(arguments: &RawTable) -> Result<i32> {
             "invalid arg '{name}': streams are not supported"
         )));
     }
+    if table.get("x-consumer-timeout").is_some() {
+        return Err(precondition_failed(
+            "invalid arg 'x-consumer-timeout': consumer timeouts are not supported; omit it",
+        ));
+    }
     match table.get("x-priority") {
         None => Ok(0),
         Some(value) => {
@@ -55,5 +60,17 @@ pub(super) fn consumer_priority(arguments: &RawTable) -> Result<i32> {
                 precondition_failed("invalid arg 'x-priority': give a 32-bit integer")
             })
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consumer_timeout_is_refused() {
+        let arguments = RawTable(b"\x12x-consumer-timeoutI\0\0\x03\xe8".to_vec().into());
+        let refusal = consumer_priority(&arguments).expect_err("a refusal");
+        assert_eq!(refusal.code, ReplyCode::PreconditionFailed);
     }
 }
