@@ -9,7 +9,7 @@ use oncue_core::names::ManagerName;
 use serde::{Deserialize, Serialize};
 
 use super::{Hash, MAX_TOKENS, Token, Tokens, check_name};
-use crate::identity::{Grants, Identity, Role};
+use crate::identity::{ExchangeRight, Grants, Identity, Role};
 
 /// The maximum number of patterns in one list of grants.
 const MAX_PATTERNS: usize = 1_000;
@@ -126,7 +126,11 @@ pub fn patterns(right: &str, texts: &[String]) -> Result<Vec<Pattern>, Fault> {
             "has {count} patterns; the limit is {MAX_PATTERNS}"
         )));
     }
-    let read = texts.iter().map(|text| Pattern::new(text));
+    let is_on_exchanges = ExchangeRight::ALL.iter().any(|it| it.as_str() == right);
+    let read = texts.iter().map(|text| match is_on_exchanges {
+        true => Pattern::for_exchanges(text),
+        false => Pattern::new(text),
+    });
     read.collect::<Result<_, _>>().map_err(fault)
 }
 

@@ -82,13 +82,13 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) bind: Vec<Pattern>,
     /// Allow publishing to matching exchanges, which reaches all queues that are bound to them
-    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    #[arg(long, value_name = "PATTERN", value_parser = Pattern::for_exchanges)]
     pub(crate) publish: Vec<Pattern>,
     /// Allow binding queues to matching exchanges; a binding also needs --put on its queue
-    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    #[arg(long, value_name = "PATTERN", value_parser = Pattern::for_exchanges)]
     pub(crate) subscribe: Vec<Pattern>,
     /// Allow defining and deleting matching exchanges
-    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    #[arg(long, value_name = "PATTERN", value_parser = Pattern::for_exchanges)]
     pub(crate) define_exchange: Vec<Pattern>,
     /// Allow running the tasks of matching queues as a worker
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::raw::shown_text;
-use crate::amqp::names::{ESCAPE, MAX_AMQP_NAME, has_valid_escapes, symbols};
+use crate::amqp::names::{ESCAPE, MAX_AMQP_NAME, encode, has_valid_escapes, symbols};
 use crate::names::{MAX_NAME_LENGTH, QueueName, RESERVED_PREFIX, is_name_character};
 
 /// A queue name pattern, in which each `*` matches any sequence of characters, including none.
@@ -45,6 +45,29 @@ impl Pattern {
             ));
         }
         Ok(Self(text.to_owned()))
+    }
+
+    /// Parses a pattern for exchange names, in which `@` must be escaped too.
+    ///
+    /// # Errors
+    /// As for [`Self::new`]. The error suggests the escaped pattern if there is one.
+    pub fn for_exchanges(text: &str) -> Result<Self, String> {
+        let parsed = Self::new(text);
+        if parsed.is_ok() && !text.contains('@') {
+            return parsed;
+        }
+        let mut escaped = String::new();
+        for character in text.chars() {
+            match is_name_character(character) || ['*', ESCAPE].contains(&character) {
+                true => escaped.push(character),
+                false => escaped.push_str(&encode(&character.to_string())),
+            }
+        }
+        let hint = Self::new(&escaped)?;
+        Err(format!(
+            "is {}, but exchange names are matched in their escaped form; use \"{hint}\"",
+            shown_text(text)
+        ))
     }
 
     /// Returns the pattern as it was written.
@@ -131,6 +154,15 @@ mod tests {
         let pattern = Pattern::new(pattern).expect("a valid pattern");
         let queue = QueueName::new(queue).expect("a valid name");
         assert_eq!(pattern.matches(&queue), wanted, "{pattern} on {queue}");
+    }
+
+    #[test]
+    fn an_unescaped_exchange_pattern_is_refused_with_its_escaped_form() {
+        for (text, hint, name) in [("a@b", "a~40b", "a@b"), ("Shop:*", "Shop~3a*", "Shop:x")] {
+            let error = Pattern::for_exchanges(text).expect_err("not escaped");
+            assert!(error.contains(hint), "{error}");
+            assert!(Pattern::for_exchanges(hint).is_ok_and(|it| it.matches_text(name)));
+        }
     }
 
     #[test]
