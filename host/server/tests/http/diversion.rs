@@ -174,3 +174,20 @@ async fn a_definer_cannot_read_dead_letters_beyond_their_first_destination() {
         }
     }
 }
+
+#[tokio::test]
+async fn binding_a_queue_that_dead_letters_by_routing_key_needs_put_everywhere() {
+    let set =
+        json!({"declared": {"retry": {"x-dead-letter-exchange": ""}, "fixed": to_queue("a")}});
+    let binder = |put: &str| Grants {
+        put: patterns(&[put]),
+        publish: patterns(&["amq.fanout"]),
+        ..definer(&[], &["amq.fanout"])
+    };
+    let (guarded, made) = start(set, ["retry", "fixed", "*"].map(binder)).await;
+    let cases = [("retry", 403), ("fixed", 200), ("retry", 200)];
+    for (token, (queue, status)) in made.iter().zip(cases) {
+        let set = json!({"binding": [{"exchange": "amq.fanout", "queue": queue}]});
+        guarded.json(token, "POST", SETS, set).await.is(status);
+    }
+}

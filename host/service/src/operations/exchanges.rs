@@ -159,9 +159,9 @@ impl Exchanges<'_> {
 
     /// Adds a binding, and returns whether it is new.
     ///
-    /// Binding a destination that can refuse messages needs extra rights. They are waived if the
-    /// binding already exists, because clients redeclare all their bindings at startup, even those
-    /// that a more privileged token added.
+    /// Binding a destination that can refuse messages, or dead-letter them to any queue, needs
+    /// extra rights. They are waived if the binding already exists, because clients redeclare all
+    /// their bindings at startup, even those that a more privileged token added.
     pub async fn bind(self, binding: Binding) -> Result<bool> {
         let rights = self.check_new_binding(&binding);
         let may_only_repeat = rights.is_err() && self.check_binding(&binding).is_ok();
@@ -313,6 +313,11 @@ impl Session {
         let can_refuse = match &binding.destination {
             // A missing queue could be defined before the binding is added.
             Destination::Queue(queue) => {
+                // The publisher's routing key chooses the queue that gets such a dead letter.
+                let declaration = self.handle().declared().declaration(queue);
+                if declaration.is_some_and(|it| it.exchange_for_own_keys() == Some("")) {
+                    self.require_everywhere(Right::Put)?;
+                }
                 self.handle().declared().can_refuse_copies(queue) != Some(false)
             }
             // A rejecting queue can be bound to the destination at any time, even concurrently.
