@@ -584,6 +584,24 @@ fn the_alarm_and_explanation_of_a_stuck_subscriber_speak_of_no_task() {
 }
 
 #[test]
+fn an_uncommitted_return_pauses_only_its_own_consumer() {
+    let (mut rig, faulty) = Rig::faulty();
+    let arguments = [("x-queue-type", ArgumentValue::Text("quorum"))];
+    crate::declared::declare(&mut rig, "in", &arguments);
+    put(&mut rig, "a b c d");
+    let mut first = subscribed(&mut rig, request(2));
+    assert_eq!(received(&mut rig, &mut first), "a b");
+    faulty.stall();
+    first.settle(1, false, Return).unwrap();
+    settle_all(&mut first, Ack);
+    assert_eq!(received(&mut rig, &mut first), "");
+    let mut other = subscribed(&mut rig, request(1));
+    assert_eq!(received(&mut rig, &mut other), "c");
+    faulty.resume();
+    assert_eq!(received(&mut rig, &mut first), "a* d");
+}
+
+#[test]
 fn a_successor_gets_nothing_until_the_returned_messages_are_committed() {
     for exclusive in [false, true] {
         let (mut rig, faulty) = Rig::faulty();

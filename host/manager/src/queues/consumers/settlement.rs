@@ -19,7 +19,7 @@ use oncue_store::Commit;
 
 use super::held::Held;
 use super::mailbox::Mailbox;
-use super::subscribers::{Consumer, Handover, Subscribers};
+use super::subscribers::{Consumer, ConsumerPause, Handover, Subscribers};
 use super::verdict::{Verdict, decide};
 use crate::contract::consumer::ConsumerEvent;
 use crate::contract::error::ApiError;
@@ -73,6 +73,8 @@ pub(crate) struct Settlement {
     evicted_from: Option<QueueName>,
     /// The pauses of the queues that must deliver the returned messages before any others.
     handovers: Vec<Handover>,
+    /// The pauses of the consumers whose returned messages have not been committed yet.
+    pauses: Vec<ConsumerPause>,
     began: u64,
 }
 
@@ -98,6 +100,7 @@ impl Settlement {
             is_awaited: true,
             evicted_from: None,
             handovers: Vec::new(),
+            pauses: Vec::new(),
             began: shared.trace_time(),
         };
         let (mut verdicts, mut touched) = (VecDeque::from(verdicts), Touched::default());
@@ -161,6 +164,8 @@ impl Settlement {
                 let consumer = held.consumer.as_deref();
                 must_pause |= !verdict.is_final()
                     && (state.is_empty() || consumer.is_some_and(Consumer::excludes_others));
+                let returner = held.consumer.as_ref().filter(|_| !verdict.is_final());
+                self.pauses.extend(returner.map(ConsumerPause::begin));
                 self.waiting.push_back((held, verdict));
             } else {
                 released.push(sequence);
@@ -250,6 +255,11 @@ impl Settlement {
             // The store cannot even remove messages, so further deliveries would only add to the
             // acknowledgements that wait.
             self.back_off();
+        } else if refusal == Some(Code::StoreFull) {
+            // The puts may only fit once these consumers have drained their queues.
+            let mut touched = Touched::default();
+            self.resume_consumers(&mut touched);
+            touched.dispatch(&self.shared);
         }
         if !std::mem::replace(&mut self.is_stalled, true) {
             self.mailbox.begin_stall();
@@ -262,6 +272,13 @@ impl Settlement {
         let clock = Arc::clone(&self.shared.clock);
         clock.sleep(pause).await;
         true
+    }
+
+    /// Ends the consumers' pauses, and adds their queues to `touched`.
+    fn resume_consumers(&mut self, touched: &mut Touched) {
+        for pause in self.pauses.drain(..) {
+            touched.add(pause.subscribers());
+        }
     }
 
     /// Returns whether to stop retrying the settlement. That is the case if the host is shutting
@@ -382,11 +399,12 @@ impl Settlement {
             returned.iter().for_each(Held::restore_own_credit);
             self.mailbox.restore_shared_credit(returned.iter());
             returned.iter().for_each(|it| touched.add(&it.subscribers));
-            touched.dispatch(&self.shared);
         }
         if self.waiting.is_empty() {
+            self.resume_consumers(&mut touched);
             self.handovers.clear();
         }
+        touched.dispatch(&self.shared);
         self.mailbox.wake_if_passed_over();
     }
 

@@ -42,13 +42,19 @@ pub(crate) struct Consumer {
     since: Timestamp,
     prefetch: AtomicU32,
     pub(super) unacked: AtomicU32,
+    /// The number of [`ConsumerPause`] guards.
+    pauses: AtomicU32,
     pub(crate) delivered: AtomicU64,
 }
 
 impl Consumer {
     /// Returns how many more messages the consumer may receive before it reaches its prefetch
     /// limit. Returns `None` if it has reached the limit, and `Some(u64::MAX)` if no limit applies.
+    /// A consumer has no credit during a [`ConsumerPause`].
     pub(super) fn credit(&self) -> Option<u64> {
+        if self.pauses.load(Ordering::SeqCst) > 0 {
+            return None;
+        }
         let prefetch = self.prefetch.load(Ordering::SeqCst);
         if prefetch == 0 || self.auto_ack || canary("prefetch-ignored") {
             return Some(u64::MAX);
@@ -68,6 +74,28 @@ impl Consumer {
         if current != 0 && (prefetch == 0 || prefetch > current) {
             self.prefetch.store(prefetch, Ordering::SeqCst);
         }
+    }
+}
+
+/// A guard that pauses deliveries to one consumer while a message that it returned is committed, so
+/// that later messages do not overtake that message. The queue's other consumers are not paused.
+/// The owner must dispatch the queue after dropping the guard.
+pub(super) struct ConsumerPause(Arc<Consumer>);
+
+impl ConsumerPause {
+    pub(super) fn begin(consumer: &Arc<Consumer>) -> Self {
+        consumer.pauses.fetch_add(1, Ordering::SeqCst);
+        Self(Arc::clone(consumer))
+    }
+
+    pub(super) fn subscribers(&self) -> &Arc<Subscribers> {
+        &self.0.subscribers
+    }
+}
+
+impl Drop for ConsumerPause {
+    fn drop(&mut self) {
+        self.0.pauses.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -313,6 +341,7 @@ impl Subscribers {
             since: shared.now(),
             prefetch: AtomicU32::new(request.prefetch),
             unacked: AtomicU32::new(0),
+            pauses: AtomicU32::new(0),
             delivered: AtomicU64::new(0),
         });
         if state.all.is_empty() || !self.has_single_active_consumer() {
