@@ -1,10 +1,11 @@
 //! The headers of a message, as a headers exchange sees them.
 
 use super::{Argument, Headers};
-use crate::amqp::Publication;
+use crate::amqp::{BCC, DELAY, IDEMPOTENCY_KEY, OWN_EXPIRY, OWN_PRIORITY, Publication};
 use crate::message::Header;
 
-/// A message's typed AMQP headers, and its text properties.
+/// A message's typed AMQP headers, and its text properties. Headers that are hidden from consumers
+/// and internal properties match no binding.
 pub struct MessageHeaders<'a> {
     properties: &'a [(String, String)],
     publication: Option<&'a Publication>,
@@ -43,12 +44,15 @@ impl<'a> MessageHeaders<'a> {
 
 impl Headers for MessageHeaders<'_> {
     fn satisfies(&self, name: &str, argument: &Argument) -> bool {
-        if let Some(value) = self.publication.and_then(|it| it.header(name)) {
+        let is_hidden = matches!(name, BCC | DELAY | IDEMPOTENCY_KEY);
+        let publication = self.publication.filter(|_| !is_hidden);
+        if let Some(value) = publication.and_then(|it| it.header(name)) {
             return argument.accepts(&Argument::of_field(value));
         }
         match (name, self.group, self.group_sequence) {
             ("oncue-group", Some(group), _) => argument.accepts_text(group),
             ("oncue-group-sequence", _, Some(number)) => argument.accepts_text(&number.to_string()),
+            (OWN_EXPIRY | OWN_PRIORITY, ..) => false,
             _ => {
                 let mut properties = self.properties.iter();
                 properties.any(|(key, value)| key == name && argument.accepts_text(value))

@@ -2,6 +2,7 @@ use proptest::prelude::*;
 
 use super::topic::Trie;
 use super::*;
+use crate::amqp::{self, FieldValue, Properties, Publication};
 use crate::code::Code;
 
 fn name(text: &str) -> ExchangeName {
@@ -107,6 +108,22 @@ fn a_pattern_full_of_wildcards_does_not_backtrack() {
         route(&table, "amq.topic", &("a.".repeat(120) + "b"), &[]),
         "q"
     );
+}
+
+#[test]
+fn hidden_headers_and_internal_properties_match_no_binding() {
+    let plain = Publication::new("", "", &Properties::default().encode()).expect("a publication");
+    for key in [amqp::CC, amqp::BCC, amqp::DELAY, amqp::IDEMPOTENCY_KEY] {
+        let sent = plain.with_headers(&[(key, Some(FieldValue::Array(Vec::new())))]);
+        let headers = MessageHeaders::new(&[], Some(&sent));
+        assert_eq!(headers.satisfies(key, &Argument::Void), key == amqp::CC);
+    }
+    // A text property named `BCC` holds no routing keys, and consumers can see it.
+    for key in [amqp::BCC, amqp::OWN_EXPIRY, amqp::OWN_PRIORITY] {
+        let properties = [(key.to_owned(), "1".to_owned())];
+        let headers = MessageHeaders::new(&properties, None);
+        assert_eq!(headers.satisfies(key, &Argument::Void), key == amqp::BCC);
+    }
 }
 
 #[test]
