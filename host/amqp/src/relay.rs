@@ -16,7 +16,9 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use crate::codec::methods::ConnectionClose;
 use crate::codec::{Frame, Method};
 use crate::connection::{HANDSHAKE_TIME, Liveness, Verdict};
-use crate::protocol::{CLIENT_LOST, FRAME_MAX, HANDSHAKE_FRAME_MAX, close_frame, connection_frame};
+use crate::protocol::{
+    CLIENT_LOST, FOLLOWER_STOPPING, FRAME_MAX, HANDSHAKE_FRAME_MAX, close_frame, connection_frame,
+};
 use crate::server::Server;
 use crate::socket::{Socket, connection_method};
 use crate::{Exception, ReplyCode};
@@ -124,7 +126,7 @@ async fn finish(
     match ending {
         Ending::ClientLost => {
             if !from_client.close && !from_client.malformed {
-                owner.send(client_lost_frame());
+                owner.send(report_frame(CLIENT_LOST, "the client disconnected"));
             }
             owner.hang_up().await;
         }
@@ -138,21 +140,20 @@ async fn finish(
         }
         Ending::Stopping => {
             // An orderly close keeps the owner from blaming the client's unacknowledged messages.
-            let frame = close("the host is stopping; connect again").freeze();
-            owner.send(frame.clone());
-            client.send(frame);
+            owner.send(report_frame(FOLLOWER_STOPPING, "the follower is stopping"));
+            client.send(close("the host is stopping; connect again"));
             tokio::join!(owner.close(), client.close());
         }
     }
 }
 
-/// Returns the frame with which this follower tells the store's owner that the client has
-/// disconnected. If the tunnel ends without this frame, the owner assumes that the follower failed.
+/// Returns the frame with which this follower tells the store's owner why the connection
+/// ends. If the tunnel ends without this frame, the owner assumes that the follower failed.
 /// It then counts no failed attempt for the client's unacknowledged messages.
-fn client_lost_frame() -> BytesMut {
+fn report_frame(reply_code: u16, reason: &'static str) -> BytesMut {
     connection_frame(&Method::ConnectionClose(ConnectionClose {
-        reply_code: CLIENT_LOST,
-        reply_text: "the client disconnected".into(),
+        reply_code,
+        reply_text: reason.into(),
         class_id: 0,
         method_id: 0,
     }))

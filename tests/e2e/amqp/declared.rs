@@ -141,7 +141,8 @@ fn a_stopping_follower_deletes_no_queue(client: &mut Client, mut relayed: Client
     relayed.consume("relayed", "c", [false, false]).unwrap();
     relayed.put("relayed", "held");
     relayed.delivery();
-    relayed.close_with(320);
+    // A stopping follower sends this private reply code.
+    relayed.close_with(65_534);
     assert_eq!(client.drain("relayed"), ["held"]);
 }
 

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::open::Connection;
 use crate::codec::{self, Method};
 use crate::link::{End, Output};
-use crate::protocol::{CLIENT_LOST, close_frame};
+use crate::protocol::{CLIENT_LOST, FOLLOWER_STOPPING, close_frame};
 use crate::socket::Socket;
 use crate::{Exception, ReplyCode};
 
@@ -50,7 +50,7 @@ impl Ending {
     pub(super) fn requested(reply_code: u16) -> Self {
         Self::Requested(if reply_code == CLIENT_LOST {
             End::Lost
-        } else if reply_code == ReplyCode::ConnectionForced as u16 {
+        } else if reply_code == FOLLOWER_STOPPING {
             End::Interrupted
         } else {
             End::Closed
@@ -204,5 +204,20 @@ async fn keep_writing(socket: &mut Socket, output: &Output, discards_input: bool
             }
             () = output.filled(), if is_flushed => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{End, Ending, FOLLOWER_STOPPING};
+
+    #[test]
+    fn a_standard_reply_code_is_not_mistaken_for_a_stopping_follower() {
+        for code in [0, 200, 320, 541] {
+            let ending = Ending::requested(code);
+            assert!(matches!(ending, Ending::Requested(End::Closed)), "{code}");
+        }
+        let ending = Ending::requested(FOLLOWER_STOPPING);
+        assert!(matches!(ending, Ending::Requested(End::Interrupted)));
     }
 }

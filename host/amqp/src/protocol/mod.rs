@@ -22,6 +22,10 @@ use crate::codec::{self, Method};
 /// disconnected. AMQP does not define this code.
 pub(crate) const CLIENT_LOST: u16 = u16::MAX;
 
+/// The reply code with which a follower reports that it is stopping. AMQP does not define this
+/// code. A standard code would be ambiguous, because the follower also relays its client's codes.
+pub(crate) const FOLLOWER_STOPPING: u16 = u16::MAX - 1;
+
 /// Returns the frame of a method of the class `connection`.
 pub(crate) fn connection_frame(method: &Method) -> BytesMut {
     let mut frame = BytesMut::new();
