@@ -154,7 +154,9 @@ impl ExchangeAttributes {
                 "durable" => definition.durable = flag(value, true)?,
                 "auto-delete" => definition.auto_delete = flag(value, false)?,
                 "internal" => definition.internal = flag(value, false)?,
-                "alternate" if *value == Raw::Null => definition.alternate = None,
+                "alternate" if *value == Raw::Null || *value == Raw::text("") => {
+                    definition.alternate = None;
+                }
                 "alternate" => definition.alternate = Some(exchange_name(text(value)?)?),
                 _ => read.subscribers = patterns(value)?,
             }

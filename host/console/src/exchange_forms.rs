@@ -67,11 +67,7 @@ pub(super) async fn define(viewer: Viewer, form: Form) -> PageResult {
     let exists = current.is_some();
     let digest = current.as_ref().map(attributes_digest);
     let is_stale = form.is_on("was") && form.get("was") != digest.as_deref();
-    // The default exchange has the empty name, so an empty field must not remove that alternate.
-    let kept = current
-        .and_then(|view| view.alternate)
-        .filter(ExchangeName::is_default);
-    let alternate = form.get("alternate").or(kept.map(|_| ""));
+    let alternate = form.get("alternate");
     let fields = [
         ("type", Raw::text(form.text("type"))),
         ("alternate", alternate.map_or(Raw::Null, Raw::text)),

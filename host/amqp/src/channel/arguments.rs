@@ -32,6 +32,7 @@ pub(super) fn of_binding(arguments: &RawTable) -> Result<Arguments> {
 pub(super) fn alternate_exchange(arguments: &RawTable) -> Result<Option<ExchangeName>> {
     match decode(arguments)?.get("alternate-exchange") {
         None => Ok(None),
+        Some(FieldValue::Text(name)) if name.is_empty() => Ok(None),
         Some(FieldValue::Text(name)) => names::exchange(name).map(Some),
         Some(_) => Err(precondition_failed(
             "invalid arg 'alternate-exchange': give a string",

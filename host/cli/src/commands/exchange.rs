@@ -179,14 +179,13 @@ fn show(context: &Context, name: &ExchangeName) -> Result<(), Failure> {
 
 fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
     let name = &args.name.exchange;
-    let alternate = |name: &str| json!(Some(name).filter(|name| !name.is_empty()));
     let patterns = |list: &str| {
         let patterns = list.split(',').map(str::trim).filter(|it| !it.is_empty());
         json!(Vec::from_iter(patterns))
     };
     let fields = [
         ("type", args.kind.map(|kind| json!(kind.as_str()))),
-        ("alternate", args.alternate.as_deref().map(alternate)),
+        ("alternate", args.alternate.as_deref().map(Value::from)),
         ("subscribers", args.subscribers.as_deref().map(patterns)),
         ("internal", args.internal.map(Value::Bool)),
         ("auto-delete", args.auto_delete.map(Value::Bool)),

@@ -97,7 +97,8 @@ pub struct ExchangeDefinition {
     pub auto_delete: bool,
     /// Whether the exchange receives messages only from other exchanges.
     pub internal: bool,
-    /// The exchange that receives the messages which match no binding of this one.
+    /// The exchange that receives the messages which match no binding of this one. It is never the
+    /// default exchange, because every parser reads the empty name as `None`.
     pub alternate: Option<ExchangeName>,
 }
 

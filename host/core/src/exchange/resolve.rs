@@ -23,8 +23,8 @@ pub enum Hop<'a> {
 pub struct Reached {
     /// The queues of the matching bindings, sorted by name and without duplicates.
     pub queues: Vec<QueueName>,
-    /// Whether the message reached the default exchange. If so, it also goes to the queues that its
-    /// routing keys name.
+    /// Whether the message was published to the default exchange. If so, it goes to the queues that
+    /// its routing keys name.
     pub default_exchange: bool,
 }
 
@@ -38,7 +38,10 @@ impl ExchangeTable {
         headers: &dyn Headers,
         trace: &mut dyn FnMut(Hop<'a>),
     ) -> Reached {
-        let mut reached = Reached::default();
+        let mut reached = Reached {
+            queues: Vec::new(),
+            default_exchange: exchange.is_default(),
+        };
         // Neither collection allocates unless the message passes to a second exchange.
         let (mut visited, mut waiting) = (BTreeSet::new(), Vec::new());
         let mut next = Some(exchange);
@@ -48,7 +51,6 @@ impl ExchangeTable {
                     waiting.push(to);
                 }
             };
-            reached.default_exchange |= name.is_default();
             if let Some(source) = self.get(name) {
                 let mut has_match = false;
                 source.matching(keys, headers, &mut |binding| {

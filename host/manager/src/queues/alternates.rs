@@ -122,9 +122,6 @@ fn can_route<'a>(
 ) -> bool {
     let mut waiting = vec![name];
     while let Some(name) = waiting.pop() {
-        if name.is_default() {
-            return true;
-        }
         let Some(exchange) = table.get(name).filter(|_| visited.insert(name)) else {
             continue;
         };

@@ -319,16 +319,20 @@ async fn a_publisher_that_reuses_a_key_does_not_learn_the_bound_queue() {
 }
 
 #[tokio::test]
-async fn the_console_keeps_a_default_alternate_and_reports_a_missing_binding() {
+async fn an_empty_alternate_is_none_and_the_console_reports_a_missing_binding() {
     let server = server().await;
     let path = "/v1/exchanges/events";
     let patch = json!({"alternate": ""});
-    server.json("PUT", path, patch).await.is(200);
+    let patched = server.json("PUT", path, patch).await.is(200).json();
+    assert!(patched["alternate"].is_null());
     let form = "name=events&type=topic&subscribers=shipping&alternate=";
     act(&server, "/exchanges/define", form)
         .await
         .has("is altered");
-    assert_eq!(server.get(path).await.is(200).json()["alternate"], "");
+    assert_eq!(
+        server.get(path).await.is(200).json()["alternate"],
+        json!(null)
+    );
 
     let form = r#"binding={"exchange":"events","queue":"archive"}"#;
     act(&server, "/exchanges/unbind", form)

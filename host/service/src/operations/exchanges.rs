@@ -299,11 +299,7 @@ impl Session {
             return Ok(());
         };
         self.require_on_exchange(ExchangeRight::Subscribe, name)?;
-        match alternate.is_default() {
-            // The default exchange reaches every queue, even the manager's own.
-            true => self.require_everywhere(Right::Admin),
-            false => self.require_on_exchange(ExchangeRight::Publish, alternate),
-        }?;
+        self.require_on_exchange(ExchangeRight::Publish, alternate)?;
         self.check_may_stall(name)
     }
 

@@ -132,7 +132,6 @@ pub(crate) fn recover_exchanges(
 fn warn_of_missing_alternates(table: &ExchangeTable) {
     for (name, exchange) in table.range(Bound::Unbounded) {
         if let Some(alternate) = &exchange.entry.definition.alternate
-            && !alternate.is_default()
             && table.get(alternate).is_none()
         {
             tracing::warn!(

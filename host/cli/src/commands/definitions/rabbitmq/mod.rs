@@ -359,7 +359,8 @@ fn add_exchange(
     }
     let alternate = entry
         .get("arguments")
-        .and_then(|it| text(it, "alternate-exchange"));
+        .and_then(|it| text(it, "alternate-exchange"))
+        .filter(|it| !it.is_empty());
     let definition = ExchangeDefinition {
         auto_delete: flag(entry, "auto_delete", false)?,
         internal: flag(entry, "internal", false)?,

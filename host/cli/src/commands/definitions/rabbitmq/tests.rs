@@ -112,3 +112,12 @@ fn wrong_field_types_and_default_streams_are_reported() {
     let names = Vec::from_iter(skipped.iter().map(|it| it.name.as_str()));
     assert_eq!(names, ["a", "b", "c", "d", "amq.direct -> q", "stream"]);
 }
+
+#[test]
+fn an_empty_alternate_exchange_is_imported_as_none() {
+    let file = r#"{"exchanges": [{"name": "a", "arguments": {"alternate-exchange": ""}}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    let exchanges = convert(&file, None).expect("an import").topology.exchanges;
+    let exchange = exchanges.values().next().expect("an exchange");
+    assert_eq!(exchange.definition.alternate, None);
+}
