@@ -225,6 +225,23 @@ impl Declaration {
         exchange.filter(|_| self.arguments.dead_letter_routing_key.is_none())
     }
 
+    /// Returns the names of the flags and arguments that differ from a plain durable queue's.
+    #[must_use]
+    pub fn options(&self) -> Vec<&'static str> {
+        let plain = Self {
+            durable: true,
+            ..Self::default()
+        };
+        let pairs = self.shown().into_iter().zip(plain.shown());
+        pairs
+            .filter(|(ours, usual)| ours != usual)
+            .map(|((name, _), _)| match name {
+                "durable" => "non-durable",
+                other => other,
+            })
+            .collect()
+    }
+
     /// Returns the attributes with which the queue is created.
     #[must_use]
     pub fn attributes(&self) -> QueuePatch {

@@ -79,20 +79,18 @@ pub(super) fn row_tombstone(queue: &QueueName) -> RecordChange {
 /// Returns why a client-declared queue cannot move to another manager, or `None` if it can. A move
 /// does not transfer the declaration's options, so only a durable queue without other options or
 /// arguments may move.
-pub(super) fn pinned_because(shared: &ManagerState, queue: &QueueName) -> Option<&'static str> {
+pub(super) fn pinned_because(shared: &ManagerState, queue: &QueueName) -> Option<String> {
     why_pinned(shared.queue_state(queue)?.declaration()?)
 }
 
-fn why_pinned(declaration: &Declaration) -> Option<&'static str> {
-    let plain = Declaration {
-        durable: true,
-        ..Declaration::default()
-    };
-    let has_rules = *declaration != plain;
-    has_rules.then_some(
-        "a client declared the queue with options (such as exclusive, auto-delete or \
-             x-arguments) that cannot be transferred to another queue manager",
-    )
+fn why_pinned(declaration: &Declaration) -> Option<String> {
+    let options = declaration.options().join(", ");
+    (!options.is_empty()).then(|| {
+        format!(
+            "a client declared the queue with options that cannot be transferred between queue \
+             managers ({options})"
+        )
+    })
 }
 
 /// Returns a validation error if a definition sets `home` to another manager, although the queue's

@@ -15,6 +15,7 @@ use crate::contract::error::ApiError;
 use crate::contract::home::{HomeAnswer, MoveStep};
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
+use crate::scheduler::declared::pinned_because;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::staged::{Staged, at_once};
 use crate::scheduler::targets::Targets;
@@ -46,6 +47,13 @@ impl HomeTable {
                  \"{from}\""
             ));
         };
+        // No other fix can work until this queue is replaced.
+        if let Some(reason) = pinned_because(&catalog.shared, queue) {
+            return HomeAnswer::Refused(format!(
+                "{reason}; drain and delete that queue, create it as it was created at \"{from}\", \
+                 restore its bindings, and set its home to \"{from}\""
+            ));
+        }
         let row = self.row(queue);
         let mut unmet = needs.unmet(from, &entry.attributes, catalog.handler_of(entry).is_some());
         let is_moving = row.current.is_some();

@@ -27,7 +27,6 @@ use crate::queues::channel::blocked_groups::{any_blocker, any_outgoing_blocker};
 use crate::queues::databases::unsettled;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
-use crate::scheduler::declared::pinned_because;
 use crate::scheduler::targets::Targets;
 use crate::tasks::request_marks;
 
@@ -211,8 +210,7 @@ pub(super) fn would_discard(
     queue: &QueueName,
     source: Option<&Precautions>,
 ) -> bool {
-    pinned_because(shared, queue).is_some()
-        || (is_declared(shared, queue) && !source.is_some_and(|it| it.is_declared))
+    is_declared(shared, queue) && !source.is_some_and(|it| it.is_declared)
 }
 
 /// Fails if a dead letter blocks one of the queue's message groups. Dead letters stay behind when a

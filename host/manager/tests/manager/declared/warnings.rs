@@ -49,6 +49,7 @@ fn an_attribute_may_lower_a_declared_limit_but_not_raise_it() {
         (("default-expiry", "2m"), "x-message-ttl=60000"),
         (("max-depth", "70000"), "x-max-length=60000"),
         (("home", "berlin"), "cannot be transferred"),
+        (("home", "berlin"), "(x-message-ttl, x-max-length)"),
     ];
     for (attribute, expected) in cases {
         let error = rig.try_define("q", &[attribute]).expect_err("a refusal");
