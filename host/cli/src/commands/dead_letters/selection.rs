@@ -45,6 +45,11 @@ pub(super) fn suggest_from(context: &Context, holder: &HolderArgs, filter: &Filt
              failed there and were moved to a backout or dead-letter queue, use --from {queue} \
              and omit both the queue argument and --all"
         ));
+        context.screen.say(&format!(
+            "hint: messages from a dead-letter exchange (with an x-death header) are ordinary \
+             messages and cannot be redriven; list them with \"oncue browse {queue}\", and send \
+             each back with \"oncue message resend {queue} ID --to QUEUE --remove\""
+        ));
     }
 }
 

@@ -240,7 +240,7 @@ fn choose_vhost<'a>(file: &'a Raw, wanted: Option<&'a str>) -> Result<Option<&'a
 ///
 /// # Errors
 /// Fails if the file has several virtual hosts and `vhost` selects none of them, or if one of its
-/// sections is not a list.
+/// sections is not a list, or if the default queue type is not a string.
 pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String> {
     check_lists(file)?;
     let vhost = choose_vhost(file, vhost)?;
@@ -257,7 +257,7 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
         let added = add_exchange(&mut import.topology, &built_in, entry);
         import.note("exchange", name_of(entry), added);
     }
-    let default_type = default_queue_type(file, vhost);
+    let default_type = default_queue_type(file, vhost)?;
     for entry in ours("queues") {
         let added = add_queue(&mut import.topology, entry, default_type);
         import.note("queue", name_of(entry), added);
@@ -302,15 +302,22 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
 
 /// Returns the virtual host's default queue type, or `None` if its default is a classic queue. The
 /// export of a single virtual host has that setting at its top level.
-fn default_queue_type<'a>(file: &'a Raw, vhost: Option<&str>) -> Option<&'a str> {
+fn default_queue_type<'a>(file: &'a Raw, vhost: Option<&str>) -> Result<Option<&'a str>, String> {
     let listed = list(file, "vhosts").iter();
     let chosen = listed.filter(|entry| vhost.is_none() || text(entry, "name") == vhost);
-    chosen
+    let entries = chosen
         .chain([file])
         .flat_map(|entry| [Some(entry), entry.get("metadata")])
-        .flatten()
-        .filter_map(|entry| text(entry, "default_queue_type"))
-        .find(|kind| !matches!(*kind, "" | "classic" | "undefined"))
+        .flatten();
+    for entry in entries {
+        check_texts(entry, &["default_queue_type"])
+            .map_err(|reason| format!("the virtual host cannot be imported: {reason}"))?;
+        let kind = text(entry, "default_queue_type");
+        if !matches!(kind, None | Some("" | "classic" | "undefined")) {
+            return Ok(kind);
+        }
+    }
+    Ok(None)
 }
 
 fn policy_reason(policy: &Raw) -> String {

@@ -121,3 +121,10 @@ fn an_empty_alternate_exchange_is_imported_as_none() {
     let exchange = exchanges.values().next().expect("an exchange");
     assert_eq!(exchange.definition.alternate, None);
 }
+
+#[test]
+fn a_default_queue_type_that_is_not_a_string_is_refused() {
+    let file = r#"{"metadata": {"default_queue_type": ["quorum"]}, "queues": [{"name": "a"}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    assert!(convert(&file, None).is_err_and(|it| it.contains("default_queue_type")));
+}
