@@ -1,8 +1,11 @@
 //! The `queue` commands.
 
+use std::collections::BTreeMap;
+
 use oncue_api_types::client::{Cleared, DeclarationView, QueueView, QueuesPage, Retried};
 use oncue_core::amqp;
 use oncue_core::code::Code;
+use oncue_core::declared::{ArgumentValue, Declaration};
 use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
@@ -172,8 +175,41 @@ fn show(context: &Context, args: &QueueArg) -> Result<(), Failure> {
             screen.table(&declared(&view.name, declaration), "")?;
         }
         screen.line("")?;
-        screen.table(&attributes(&view.attributes, &view.origins), "")
+        screen.table(&attributes(&view.attributes, &origins(&view)), "")
     })
+}
+
+/// Returns the source of each attribute. The host stores the values that a declaration implies as
+/// an operator's, so this function recognizes them by value.
+fn origins(view: &QueueView) -> BTreeMap<String, String> {
+    let declaration = view.declaration.as_ref().and_then(|it| {
+        // Dead-letter arguments imply no attribute, and their text may look like a number.
+        let arguments = it
+            .arguments
+            .iter()
+            .filter(|(name, _)| !name.starts_with("x-dead-letter"));
+        let arguments = arguments.map(|(name, text)| {
+            let other = text
+                .parse()
+                .map_or(ArgumentValue::Text(text), ArgumentValue::Boolean);
+            (
+                name.as_str(),
+                text.parse().map_or(other, ArgumentValue::Integer),
+            )
+        });
+        Declaration::new(true, false, false, arguments).ok()
+    });
+    let implied = serde_json::json!(declaration.map(|it| it.attributes().to_raw()));
+    let mut origins = view.origins.clone();
+    for (name, origin) in &mut origins {
+        let is_implied = implied
+            .get(name)
+            .is_some_and(|it| view.attributes.get(name) == Some(it));
+        if is_implied && origin == "operator" {
+            "declaration".clone_into(origin);
+        }
+    }
+    origins
 }
 
 /// Builds a table of the flags and arguments with which a client declared a queue.
@@ -381,6 +417,20 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_values_that_the_declaration_implies_are_attributed_to_it() {
+        let view: QueueView = sample(json!({
+            "attributes": { "delivery": "fifo", "max-depth": 5 },
+            "origins": { "delivery": "operator", "max-depth": "operator" },
+            "declaration": {
+                "durable": true, "exclusive": false, "auto-delete": false, "arguments": {},
+                "declared-by": "local", "dead-lettered": 0, "dropped": 0,
+            },
+        }));
+        let shown = Vec::from_iter(origins(&view).into_values());
+        assert_eq!(shown, ["declaration", "operator"]);
+    }
 
     fn view() -> QueueView {
         sample(json!({
