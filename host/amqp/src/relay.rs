@@ -15,7 +15,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 
 use crate::codec::methods::ConnectionClose;
 use crate::codec::{Frame, Method};
-use crate::connection::{HANDSHAKE_TIME, Liveness, Verdict};
+use crate::connection::{HANDSHAKE_TIME, Liveness, Suspension, Verdict};
 use crate::protocol::{
     CLIENT_LOST, FOLLOWER_STOPPING, FRAME_MAX, HANDSHAKE_FRAME_MAX, close_frame, connection_frame,
 };
@@ -44,6 +44,8 @@ struct Seen {
 
 enum Ending {
     ClientLost,
+    /// The client disconnected after this follower had failed to forward heartbeats in time.
+    Suspended,
     OwnerLost,
     Stopping,
 }
@@ -60,7 +62,7 @@ pub(crate) async fn run(
     let (mut owner, mut lost) = (Socket::new(tunnel.stream), tunnel.lost);
     let (mut from_client, mut from_owner) = (Seen::default(), Seen::default());
     let (mut stopping, mut late) = (pin!(server.stopping()), pin!(sleep(HANDSHAKE_TIME * 2)));
-    let (mut working, (mut liveness, mut ticks)) = (None, watch(0));
+    let (mut working, (mut liveness, mut suspension, mut ticks)) = (None, watch(0));
     let ending = loop {
         client.send(from_owner.take_frames(&mut owner.input, OWNER_FRAME_MAX));
         let mut frame_max = HANDSHAKE_FRAME_MAX;
@@ -71,13 +73,14 @@ pub(crate) async fn run(
         }
         owner.send(from_client.take_frames(&mut client.input, frame_max));
         if let Some(heartbeat) = from_client.heartbeat.take() {
-            (liveness, ticks) = watch(heartbeat);
+            (liveness, suspension, ticks) = watch(heartbeat);
         }
         let (client_has_room, owner_has_room) = (client.is_flushed(), owner.is_flushed());
         tokio::select! {
             moved = client.transfer(owner_has_room) => match moved {
                 Ok(moved) if moved.read > 0 => liveness.heard(),
                 Ok(_) => {}
+                Err(_) if suspension.is_recent(Instant::now()) => break Ending::Suspended,
                 Err(_) => break Ending::ClientLost,
             },
             moved = owner.transfer(client_has_room) => {
@@ -86,6 +89,7 @@ pub(crate) async fn run(
                 }
             }
             _ = ticks.tick() => {
+                suspension.tick(Instant::now());
                 // Heartbeats are not read while the owner applies back pressure.
                 if !owner_has_room || !from_owner.open_ok {
                     liveness.heard();
@@ -106,13 +110,14 @@ pub(crate) async fn run(
     finish(ending, (client, from_client), (owner, from_owner)).await;
 }
 
-/// Returns the liveness check for a heartbeat timeout in seconds, and the timer that drives it.
-fn watch(heartbeat: u16) -> (Liveness, Interval) {
+/// Returns the liveness and suspension checks for a heartbeat timeout in seconds, and the timer
+/// that drives them.
+fn watch(heartbeat: u16) -> (Liveness, Suspension, Interval) {
     let liveness = Liveness::new(heartbeat);
     let period = liveness.period();
     let mut ticks = interval_at(Instant::now() + period, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    (liveness, ticks)
+    (liveness, Suspension::new(heartbeat, Instant::now()), ticks)
 }
 
 /// Closes a relayed connection. Sends the reason to the client and to the host that owns the store,
@@ -130,6 +135,8 @@ async fn finish(
             }
             owner.hang_up().await;
         }
+        // Without a report, the owner blames this follower instead of the client.
+        Ending::Suspended => owner.hang_up().await,
         Ending::OwnerLost | Ending::Stopping if from_owner.close => client.hang_up().await,
         Ending::OwnerLost => {
             drop(owner);

@@ -19,3 +19,4 @@ mod suspension;
 
 pub(crate) use self::liveness::{Liveness, Verdict};
 pub(crate) use self::opening::{HANDSHAKE_TIME, refuse, serve};
+pub(crate) use self::suspension::Suspension;

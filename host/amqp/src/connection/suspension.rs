@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-pub(super) struct Suspension {
+pub(crate) struct Suspension {
     /// The negotiated heartbeat timeout, which is zero if heartbeats are off.
     timeout: Duration,
     last_tick: Instant,
@@ -13,7 +13,7 @@ pub(super) struct Suspension {
 }
 
 impl Suspension {
-    pub(super) fn new(heartbeat_seconds: u16, now: Instant) -> Self {
+    pub(crate) fn new(heartbeat_seconds: u16, now: Instant) -> Self {
         Self {
             timeout: Duration::from_secs(heartbeat_seconds.into()),
             last_tick: now,
@@ -22,7 +22,7 @@ impl Suspension {
     }
 
     /// Records a tick of the timer that sends heartbeats.
-    pub(super) fn tick(&mut self, now: Instant) {
+    pub(crate) fn tick(&mut self, now: Instant) {
         if self.is_overdue(now) {
             self.resumed = Some(now);
         }
@@ -30,7 +30,7 @@ impl Suspension {
     }
 
     /// Returns whether a suspension ended less than one heartbeat timeout ago.
-    pub(super) fn is_recent(&self, now: Instant) -> bool {
+    pub(crate) fn is_recent(&self, now: Instant) -> bool {
         self.is_overdue(now) || self.resumed.is_some_and(|time| now < time + self.timeout)
     }
 
