@@ -25,7 +25,7 @@ use crate::queues::consumers::mailbox::{Mail, Mailbox};
 use crate::queues::consumers::settlement::Settlement;
 use crate::queues::consumers::subscribers::{Consumer, Handover, Subscribers};
 use crate::queues::consumers::verdict::Verdict;
-use crate::queues::declared::show_own_expiry;
+use crate::queues::declared::{DeletionCause, show_own_expiry};
 
 /// The number of subscriptions that a receiver may have even if its token has used up its memory
 /// quota for consumers.
@@ -426,7 +426,11 @@ impl Receiver {
             if is_stopping || (ending == Ending::Interrupted && !name.starts_with(SERVER_NAMED)) {
                 consumer.subscribers.remove(shared, consumer.id, None);
             } else {
-                consumer.subscribers.cancel(shared, consumer.id);
+                let cause = match ending {
+                    Ending::Orderly => DeletionCause::ConsumerLeft,
+                    Ending::Lost | Ending::Interrupted => DeletionCause::ConsumerLost,
+                };
+                consumer.subscribers.cancel(shared, consumer.id, cause);
             }
         }
         for consumer in self.draining.drain(..).filter(|_| !is_stopping) {

@@ -146,4 +146,10 @@ pub(crate) enum Loss {
     Unsent,
     /// The message expired, or was dropped by the length limit, on a queue that has a handler.
     Unhandled,
+    /// A durable auto-delete queue was deleted, because its last consumer lost its connection.
+    AutoDeleted,
+    /// A durable queue was deleted by `x-expires`.
+    QueueExpired,
+    /// The message exceeded the delivery limit of a queue that has no dead-letter exchange.
+    DeliveryLimit,
 }

@@ -290,6 +290,8 @@ fn a_quorum_queue_counts_returns_up_to_its_delivery_limit() {
     }
     assert_eq!(received(&mut rig, &mut receiver), "b");
     assert_eq!((rig.depth("in"), rig.depth(DEAD)), (1, 0));
+    rig.advance(2_000);
+    assert!(rig.alarm("messages-dropped").is_some());
 }
 
 #[test]

@@ -21,6 +21,7 @@ use crate::contract::consumer::{
 };
 use crate::contract::error::ApiError;
 use crate::observe::history::Entry;
+use crate::queues::declared::DeletionCause;
 use crate::queues::{ManagerState, QueueState};
 
 /// The memory that is charged for a subscription, in bytes.
@@ -398,13 +399,14 @@ impl Subscribers {
     }
 
     /// Ends a subscription for its client. Messages that were already assigned to the consumer stay
-    /// with its receiver.
-    pub(crate) fn cancel(&self, shared: &ManagerState, id: ConsumerId) {
+    /// with its receiver. `cause` is reported if this deletes an auto-delete queue.
+    pub(crate) fn cancel(&self, shared: &ManagerState, id: ConsumerId, cause: DeletionCause) {
         let mut state = self.state.lock();
         let remaining = self.remove_from(shared, &mut state, id, None);
         // The lock is still held, so that no new consumer joins a queue that is then auto-deleted.
         if remaining == Some(0) {
-            shared.last_consumer_left(&self.queue, self.is_held_by_operator(&shared.consumers));
+            let is_held = self.is_held_by_operator(&shared.consumers);
+            shared.last_consumer_left(&self.queue, is_held, cause);
         }
     }
 
@@ -413,7 +415,8 @@ impl Subscribers {
         // The lock stays held, for the same reason as in `cancel`.
         let state = self.state.lock();
         if state.all.is_empty() {
-            shared.last_consumer_left(&self.queue, self.is_held_by_operator(&shared.consumers));
+            let is_held = self.is_held_by_operator(&shared.consumers);
+            shared.last_consumer_left(&self.queue, is_held, DeletionCause::ConsumerLeft);
         }
     }
 

@@ -87,6 +87,10 @@ impl ManagerState {
         let arguments = &declared.declaration.arguments;
         if arguments.dead_letter_exchange.is_none() && !declared.may_be_outdated {
             reservations.note_discard(&queue.name, reason, false);
+            if matches!(reason, DeathReason::DeliveryLimit) {
+                let loss = Tally::Loss(queue.name.clone(), Loss::DeliveryLimit);
+                reservations.tallies.push(loss);
+            }
             return Ok(());
         }
         let body = match &message.body {

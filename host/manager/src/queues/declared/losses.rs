@@ -47,6 +47,15 @@ impl Loss {
                 "the message expired or exceeded the length limit before the queue's handler \
                  could process it"
             }
+            Self::AutoDeleted => {
+                "the queue was auto-deleted when its last consumer lost its connection"
+            }
+            Self::QueueExpired => {
+                "the queue was deleted after being unused for longer than its x-expires"
+            }
+            Self::DeliveryLimit => {
+                "the message exceeded x-delivery-limit, and the queue has no dead-letter exchange"
+            }
             Self::Redriven => {
                 "the queue was at its length limit, so a redriven dead letter was removed to make \
                  room for newer messages"
@@ -72,6 +81,11 @@ impl Loss {
                 "check whether the handler is paused, slow or failing, or declare the queue with \
                  higher limits or a dead-letter exchange"
             }
+            Self::AutoDeleted => "declare the queue without auto-delete",
+            Self::QueueExpired => "declare the queue without x-expires, or with a longer one",
+            Self::DeliveryLimit => {
+                "check why consumers return messages, or give the queue a dead-letter exchange"
+            }
             Self::Redriven => "stop the publishers before a redrive",
         }
     }
@@ -85,11 +99,15 @@ pub(crate) struct Losses(Mutex<BTreeMap<QueueName, (u64, Loss, Timestamp)>>);
 impl Losses {
     #[cold]
     pub(super) fn note(&self, queue: &QueueName, loss: Loss, now: Timestamp) {
+        self.note_many(queue, 1, loss, now);
+    }
+
+    pub(super) fn note_many(&self, queue: &QueueName, count: u64, loss: Loss, now: Timestamp) {
         let mut queues = self.0.lock();
         if let Some(entry) = queues.get_mut(queue) {
-            *entry = (entry.0 + 1, loss, now);
+            *entry = (entry.0 + count, loss, now);
         } else if queues.len() < MAX_QUEUES {
-            queues.insert(queue.clone(), (1, loss, now));
+            queues.insert(queue.clone(), (count, loss, now));
         }
     }
 

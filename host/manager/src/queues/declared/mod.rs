@@ -8,6 +8,7 @@ mod admission;
 mod body_sizes;
 mod dead_letter_limits;
 mod dead_lettering;
+mod deletion_cause;
 mod length;
 mod losses;
 mod outdated;
@@ -35,6 +36,7 @@ use parking_lot::Mutex;
 
 pub(crate) use admission::{Admission, show_own_expiry};
 pub(crate) use body_sizes::BodySizes;
+pub(crate) use deletion_cause::DeletionCause;
 use length::Limit;
 pub(crate) use length::Reservations;
 pub(crate) use losses::Loss;
@@ -85,7 +87,7 @@ pub(crate) struct DeclaredQueue {
     pub(crate) is_deleting: AtomicBool,
     /// The reason why the queue is being deleted automatically. It is set only if the loss of the
     /// queue's remaining messages must be logged.
-    pub(crate) deletion_cause: OnceLock<&'static str>,
+    pub(crate) deletion_cause: OnceLock<DeletionCause>,
     /// If set, deleting the queue discards only these messages and dead-letters all others. The
     /// list is in ascending order.
     ///
@@ -374,14 +376,18 @@ impl ManagerState {
     /// Restarts a queue's `x-expires` idle timer after its last consumer has left. Also deletes an
     /// auto-delete queue, unless the queue must be kept or the host is stopping. `is_held` says
     /// whether an operator has stopped the queue's deliveries.
-    pub(crate) fn last_consumer_left(&self, queue: &Arc<QueueState>, is_held: bool) {
+    pub(crate) fn last_consumer_left(
+        &self,
+        queue: &Arc<QueueState>,
+        is_held: bool,
+        cause: DeletionCause,
+    ) {
         let Some(declared) = &queue.declared else {
             return;
         };
         declared.note_use(self.now());
         // A stopping host disconnects consumers that will come back for their messages.
         if is_auto_deletable(queue, is_held) && self.phase() == super::Phase::Running {
-            let cause = "its last consumer left; declare it without auto-delete to keep it";
             self.delete_unused(queue, cause);
         }
     }
@@ -392,7 +398,7 @@ impl ManagerState {
     /// If the queue still has messages, their loss is logged with `cause`. Nothing is logged for an
     /// exclusive queue or a non-durable, server-named queue, because RPC clients abandon those
     /// routinely.
-    pub(crate) fn delete_unused(&self, queue: &Arc<QueueState>, cause: &'static str) {
+    pub(crate) fn delete_unused(&self, queue: &Arc<QueueState>, cause: DeletionCause) {
         let Some(declared) = queue.declared.as_ref().filter(|it| !it.may_be_outdated) else {
             return;
         };

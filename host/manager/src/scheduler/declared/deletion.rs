@@ -19,6 +19,7 @@ use crate::contract::command::{Answer, Command};
 use crate::contract::declared::DeclaredCommand;
 use crate::contract::error::ApiError;
 use crate::queues::damage::check_complete;
+use crate::queues::declared::DeletionCause;
 use crate::queues::pending::{HeldBy, settlement};
 use crate::queues::{ManagerState, QueueState};
 use crate::scheduler::context::Context;
@@ -65,7 +66,7 @@ struct Deletion {
     /// The reason for the deletion, until it has been logged. It is logged with the queue's depth
     /// when the first message is removed. Any earlier, the depth would include messages whose
     /// acknowledgements are still being committed.
-    cause: Option<&'static str>,
+    cause: Option<DeletionCause>,
     waiters: Vec<Answer<Result<(), ApiError>>>,
 }
 
@@ -217,9 +218,7 @@ impl Deletion {
             };
         }
         if let Some(cause) = self.cause.take() {
-            let messages = self.queue.depth();
-            tracing::warn!(queue = %name, messages,
-                "deleting a queue and its messages, because {cause}");
+            shared.report_deleted_messages(&self.queue, cause);
         }
         let settles = claimed.iter().map(|sequence| Settle {
             queue: name.clone(),

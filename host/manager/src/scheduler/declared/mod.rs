@@ -32,7 +32,7 @@ use super::rows::{delete_row, find, host_rows, read};
 use super::staged::Staged;
 use crate::contract::declared::DeclaredCommand;
 use crate::contract::error::ApiError;
-use crate::queues::declared::DeclaredQueue;
+use crate::queues::declared::{DeclaredQueue, DeletionCause};
 use crate::queues::{ManagerState, Phase, QueueState};
 
 /// The prefix of the name of the row that holds a queue's declaration.
@@ -342,9 +342,7 @@ impl DeclaredTable {
                 if may_owe_dead_letters(cx, &queue, end) {
                     return Some(now.after(RECHECK));
                 }
-                let cause = "the queue was unused for longer than its x-expires; declare it \
-                     without x-expires to keep it";
-                cx.shared.delete_unused(&queue, cause);
+                cx.shared.delete_unused(&queue, DeletionCause::Expired);
                 None
             });
             self.set_check(&name, next);

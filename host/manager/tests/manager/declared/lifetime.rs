@@ -4,7 +4,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::Integer;
 use oncue_core::declared::Declaration;
 use oncue_manager::ManagerConfig;
-use oncue_manager::contract::consumer::Subscribe;
+use oncue_manager::contract::consumer::{Ending, Subscribe};
 use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::PutOptions;
 use oncue_store::StoreError;
@@ -123,6 +123,33 @@ fn an_auto_delete_queue_stays_until_its_cancelled_consumer_has_its_messages() {
     assert_eq!(deliveries(&mut rig, &mut receiver).len(), 1);
     rig.settle();
     assert!(!is_stored(&rig, "q"));
+}
+
+#[test]
+fn an_unplanned_deletion_of_a_durable_queue_with_messages_raises_an_alarm() {
+    for (is_durable, auto_delete, expires, ending, is_raised) in [
+        (true, true, false, Ending::Lost, true),
+        (true, true, false, Ending::Orderly, false),
+        (true, false, true, Ending::Orderly, true),
+        (false, true, false, Ending::Lost, false),
+        // Celery declares its result queues like this.
+        (true, true, true, Ending::Lost, false),
+    ] {
+        let (mut rig, connection) = (Rig::new(), Connection::default());
+        let arguments = expires.then_some(("x-expires", Integer(1_000)));
+        let declaration = Declaration::new(is_durable, false, auto_delete, arguments).unwrap();
+        create(&mut rig, new_queue("q", declaration, &connection)).unwrap();
+        rig.put("q", "a");
+        let mut receiver = open(&mut rig);
+        receiver.subscribe(Subscribe::new(name("q"), 0)).unwrap();
+        assert_eq!(deliveries(&mut rig, &mut receiver).len(), 1);
+        receiver.close(ending);
+        for _ in 0..4 {
+            rig.advance(500);
+        }
+        assert!(!is_stored(&rig, "q"));
+        assert_eq!(super::loss(&mut rig).is_some(), is_raised);
+    }
 }
 
 #[test]

@@ -1,0 +1,42 @@
+//! Reports the messages that are lost when a queue is deleted automatically.
+
+use super::losses::Loss;
+use crate::queues::{ManagerState, QueueState};
+
+/// Why a queue is deleted automatically.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DeletionCause {
+    /// The last consumer of an auto-delete queue was cancelled or closed in an orderly way.
+    ConsumerLeft,
+    /// The last consumer of an auto-delete queue lost its connection.
+    ConsumerLost,
+    /// The queue was unused for longer than its `x-expires`.
+    Expired,
+}
+
+impl ManagerState {
+    /// Logs that a queue's remaining messages are being deleted. Also raises `messages-dropped` if
+    /// the queue is durable and a delay or an outage may have caused the deletion.
+    #[cold]
+    pub(crate) fn report_deleted_messages(&self, queue: &QueueState, cause: DeletionCause) {
+        let left = "its last consumer left; declare it without auto-delete to keep it";
+        let expired = "the queue was unused for longer than its x-expires; declare it without \
+                       x-expires to keep it";
+        let (cause, loss) = match cause {
+            DeletionCause::ConsumerLeft => (left, None),
+            DeletionCause::ConsumerLost => (left, Some(Loss::AutoDeleted)),
+            DeletionCause::Expired => (expired, Some(Loss::QueueExpired)),
+        };
+        let messages = queue.depth();
+        tracing::warn!(queue = %queue.name, messages,
+            "deleting a queue and its messages, because {cause}");
+        // Celery's result queues are durable and have both options. They are abandoned routinely.
+        let is_temporary = queue
+            .declaration()
+            .is_none_or(|it| !it.durable || (it.auto_delete && it.arguments.expires.is_some()));
+        if let Some(loss) = loss.filter(|_| !is_temporary) {
+            let losses = &self.declared.losses;
+            losses.note_many(&queue.name, messages, loss, self.now());
+        }
+    }
+}
