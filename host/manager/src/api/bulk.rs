@@ -9,7 +9,7 @@ use oncue_core::message::{DeadLetter, Message, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Disposition, Put, Settle};
+use oncue_core::unit_of_work::{Disposition, Put, Settle, Unit};
 use oncue_store::{Browsed, MessageState, Page, Select, StoreError, Take};
 
 use super::handle::{Handle, Messages};
@@ -243,6 +243,11 @@ impl Clear<'_> {
         // Repeat, because a scan can miss a message that becomes due or becomes the head of its
         // group.
         while self.remove_browsed().await? > 0 {}
+        if self.state.depth() > 0 {
+            // Another clear may be removing the remaining messages. The store commits in order.
+            let earlier = self.handle.shared.store.commit(Unit::default()).await;
+            earlier.map_err(|error| self.handle.refusal(ApiError::from(error)))?;
+        }
         check_none_damaged(self.queue, self.damaged)
     }
 

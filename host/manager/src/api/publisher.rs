@@ -228,7 +228,9 @@ impl Publisher {
             self.next += 1;
         }
         let entries = start..self.next;
-        if unit.puts.is_empty() {
+        if unit.puts.is_empty()
+            && (messages == 0 || !self.handle.shared.has_pending_deletion_mark())
+        {
             copies.count_drops(&self.handle);
             self.resolve(entries, |_, verdict| State::Done(Ok(verdict)));
         } else {

@@ -382,7 +382,13 @@ impl Receiver {
         (self.mailbox.spawn)(Box::pin(async move {
             let committed = loop {
                 let result = match (settlement.whole_unit(), routed.clone()) {
-                    (Ok(unit), _) if unit.settles.is_empty() && count == 0 => Ok(Vec::new()),
+                    (Ok(unit), _)
+                        if unit.settles.is_empty()
+                            && count == 0
+                            && !handle.shared.has_pending_deletion_mark() =>
+                    {
+                        Ok(Vec::new())
+                    }
                     (Ok(unit), Ok(all)) => {
                         let exchanges = handle.exchanges();
                         exchanges.commit_copies(unit, all, putter.clone()).await

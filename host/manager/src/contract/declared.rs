@@ -141,6 +141,8 @@ pub(crate) enum Loss {
     /// An operator moved a dead letter back to a `drop-head` queue, which then dropped it to stay
     /// within its length limit.
     Redriven,
+    /// The store refused to save a rejected message while its queue was being deleted.
+    Unsaved,
     /// The message expired, or was dropped by the queue's length limit, while waiting to be sent to
     /// a consumer that was below its prefetch limit.
     Unsent,

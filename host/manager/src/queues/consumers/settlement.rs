@@ -20,13 +20,13 @@ use oncue_store::Commit;
 use super::held::Held;
 use super::mailbox::Mailbox;
 use super::subscribers::{Consumer, ConsumerPause, Handover, Subscribers};
-use super::verdict::{Verdict, decide};
+use super::verdict::{Verdict, decide, keep_rejected};
 use crate::contract::consumer::ConsumerEvent;
 use crate::contract::error::ApiError;
 use crate::observe::metrics::By;
 use crate::observe::traces::consumer::ConsumerAction;
 use crate::queues::consumer_trace::ConsumerStep;
-use crate::queues::declared::Reservations;
+use crate::queues::declared::{Loss, Reservations};
 use crate::queues::{ManagerState, Phase, Settler};
 
 /// No more settlements are added to a unit of work once it contains this many settlements and dead
@@ -211,7 +211,15 @@ impl Settlement {
                     commit = self.commit_next();
                     continue;
                 }
+                if matches!(code, Some(Code::StoreFull | Code::StoreBusy))
+                    && self.has_puts
+                    && let Some(unit) = self.rescue_unit()
+                {
+                    commit = Ok(self.shared.store.commit(unit));
+                    continue;
+                }
                 if result.is_err() {
+                    self.report_losses();
                     self.back_off();
                 }
                 self.complete(result.is_ok());
@@ -272,6 +280,54 @@ impl Settlement {
         let clock = Arc::clone(&self.shared.clock);
         clock.sleep(pause).await;
         true
+    }
+
+    /// Replaces a refused unit of work with one that keeps the rejected messages that would
+    /// otherwise be deleted with their queues. Returns `None` if there are no such messages.
+    #[cold]
+    fn rescue_unit(&mut self) -> Option<Unit> {
+        while let Some((held, verdict, _)) = self.submitted.pop() {
+            self.waiting.push_front((held, verdict));
+        }
+        (self.reservations, self.has_puts) = (Reservations::default(), false);
+        let mut settles = Vec::new();
+        for (held, verdict) in std::mem::take(&mut self.waiting) {
+            let queue = &held.subscribers.queue;
+            // A receiver can close before the deletion of its queues begins.
+            let is_ending = queue.is_deleting()
+                || (self.mailbox.is_closed()
+                    && queue
+                        .declaration()
+                        .is_some_and(|it| it.auto_delete || it.exclusive));
+            if is_ending && owes_dead_letter(&held, verdict) && settles.len() < UNIT_MESSAGES {
+                let disposition = keep_rejected(&self.shared, &held);
+                settles.push(Settle {
+                    queue: queue.name.clone(),
+                    sequence: held.id.sequence,
+                    disposition: disposition.clone(),
+                });
+                self.submitted.push((held, verdict, disposition));
+            } else {
+                self.waiting.push_back((held, verdict));
+            }
+        }
+        (!settles.is_empty()).then(|| Unit {
+            owner: Some(self.shared.consumers_owner()),
+            settles,
+            ..Unit::default()
+        })
+    }
+
+    /// Raises `messages-dropped` for rejected messages that return to a queue during its deletion.
+    #[cold]
+    fn report_losses(&self) {
+        let submitted = self.submitted.iter().map(|it| (&it.0, it.1));
+        for (held, verdict) in submitted.chain(self.waiting.iter().map(|it| (&it.0, it.1))) {
+            if owes_dead_letter(held, verdict) && held.subscribers.queue.is_deleting() {
+                let losses = &self.shared.declared.losses;
+                losses.note(held.queue(), Loss::Unsaved, self.shared.now());
+            }
+        }
     }
 
     /// Ends the consumers' pauses, and adds their queues to `touched`.
@@ -459,6 +515,10 @@ impl Settlement {
         };
         step.emit(shared);
     }
+}
+
+fn owes_dead_letter(held: &Held, verdict: Verdict) -> bool {
+    verdict == Verdict::Reject && held.subscribers.queue.has_dead_letter_exchange()
 }
 
 /// The queues that need a new dispatch, because their consumers have gained room or messages were

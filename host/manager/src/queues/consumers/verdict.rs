@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use oncue_core::backout::Trouble;
 use oncue_core::declared::{DeathReason, QueueKind};
-use oncue_core::message::{Attempts, Header, Message};
+use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, Header, Message};
+use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Unit};
 use oncue_store::StoreError;
 
@@ -143,6 +144,23 @@ pub(super) fn decide(
     };
     shared.discard(queue, &read(shared, held)?, reason, unit, reservations)?;
     Ok(Disposition::Remove)
+}
+
+/// Returns the operation that moves a rejected message to the manager's dead-letter queue. Unlike a
+/// copy for a dead-letter exchange, a move is accepted by a full store.
+#[cold]
+pub(super) fn keep_rejected(shared: &ManagerState, held: &Held) -> Disposition {
+    let (queue, reason) = (held.queue().clone(), DeadLetterReason::Undeliverable);
+    let detail = format!(
+        "a consumer rejected the message, but the store had no room to copy it to the dead-letter \
+         exchange, and it could have been deleted with queue \"{queue}\". Free space, declare the \
+         queue again, and then redrive the message"
+    );
+    Disposition::Move {
+        to: QueueName::dead_letter(),
+        record: Some(DeadLetter::of_channel(reason, queue, detail, shared.now())),
+        attempts: Attempts::default(),
+    }
 }
 
 fn read(shared: &ManagerState, held: &Held) -> Result<Message, StoreError> {

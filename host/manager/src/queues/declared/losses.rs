@@ -56,6 +56,7 @@ impl Loss {
             Self::DeliveryLimit => {
                 "the message exceeded x-delivery-limit, and the queue has no dead-letter exchange"
             }
+            Self::Unsaved => "the store refused a dead letter while the queue was being deleted",
             Self::Redriven => {
                 "the queue was at its length limit, so a redriven dead letter was removed to make \
                  room for newer messages"
@@ -86,6 +87,7 @@ impl Loss {
             Self::DeliveryLimit => {
                 "check why consumers return messages, or give the queue a dead-letter exchange"
             }
+            Self::Unsaved => "check the store and its free space",
             Self::Redriven => "stop the publishers before a redrive",
         }
     }

@@ -16,6 +16,7 @@ mod overdue;
 mod redrive;
 mod restored;
 mod share;
+pub(crate) mod stored;
 mod subscribed;
 mod tally;
 mod undeliverable;
@@ -269,6 +270,7 @@ pub(crate) struct DeclaredQueues {
     /// This is set if any queue has no definition after a repair. A repair that lost a definition
     /// may also have lost the record of a deletion.
     pub(crate) may_be_outdated: AtomicBool,
+    marks: stored::PendingMarks,
     pub(crate) shares: Shares,
     pub(crate) losses: Losses,
     pub(crate) subscriber_rights: SubscriberRights,
@@ -473,7 +475,7 @@ impl ManagerState {
         let Some(declared) = &queue.declared else {
             return;
         };
-        let was_deleting = declared.is_deleting.swap(true, Ordering::SeqCst);
+        let was_deleting = self.mark_deleting(queue, declared);
         if !was_deleting || answer.is_some() {
             let event = Event::DeleteDeclared(Arc::clone(queue), answer);
             self.inbox.push(event);

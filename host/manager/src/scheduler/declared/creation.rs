@@ -73,7 +73,11 @@ impl Manager {
         for (name, definition) in queues {
             if let Some(declaration) = declarations.get(&name).cloned() {
                 let token = token.to_owned();
-                let stored = DeclaredRow { declaration, token };
+                let stored = DeclaredRow {
+                    declaration,
+                    token,
+                    deletion: None,
+                };
                 self.add_entry(&name, definition, stored, None, &mut batch);
             }
         }
@@ -108,6 +112,7 @@ impl Manager {
         let stored = DeclaredRow {
             declaration: queue.declaration,
             token: queue.token,
+            deletion: None,
         };
         let owner = stored.declaration.exclusive.then_some(queue.connection);
         self.add_entry(name, definition, stored, owner, batch);

@@ -107,8 +107,11 @@ impl Deletions {
     }
 
     /// Notifies the waiters of a queue that has been deleted.
-    pub(super) fn finish(&mut self, queue: &QueueName) {
-        if let Some(mut deletion) = self.by_queue.remove(queue) {
+    pub(super) fn finish(&mut self, shared: &ManagerState, queue: &QueueState) {
+        let deletion = self.by_queue.remove(&queue.name);
+        let step = deletion.as_ref().map(|it| &it.step);
+        shared.forget_deletion_mark(queue, !matches!(step, Some(Step::Deleting)));
+        if let Some(mut deletion) = deletion {
             deletion.reply(&Ok(()));
         }
     }
@@ -167,7 +170,7 @@ impl Deletion {
                 let text = format!(
                     "the deletion of queue \"{queue}\" has begun and cannot be undone, but it \
                      cannot finish because the store is damaged; stop the host, run \"oncue \
-                     verify\", and delete the queue again after a repair",
+                     verify\", and repair the store",
                     queue = self.queue.name
                 );
                 ApiError::new(error.code, text)
@@ -196,6 +199,7 @@ impl Deletion {
     /// step. Returns `Step::Emptied` once the queue has no messages and no running tasks.
     fn check(&mut self, cx: &Context, now: Timestamp) -> Step {
         let (shared, name) = (&cx.shared, self.queue.name.clone());
+        shared.poll_deletion_mark(&self.queue);
         let has_tasks = cx.catalog.running(&name) != Some(0);
         if has_tasks {
             cx.tasks.stop_where(|task| task.queue == name);

@@ -21,7 +21,6 @@ use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::Recovered;
-use serde::{Deserialize, Serialize};
 
 use self::barrier::Barrier;
 use self::deletion::Deletions;
@@ -32,11 +31,9 @@ use super::rows::{delete_row, find, host_rows, read};
 use super::staged::Staged;
 use crate::contract::declared::DeclaredCommand;
 use crate::contract::error::ApiError;
+use crate::queues::declared::stored::{DeclaredRow, ROW_PREFIX, row_name};
 use crate::queues::declared::{DeclaredQueue, DeletionCause};
 use crate::queues::{ManagerState, Phase, QueueState};
-
-/// The prefix of the name of the row that holds a queue's declaration.
-const ROW_PREFIX: &str = "declared/";
 
 /// How soon the scheduler checks again on work that it could not finish, in milliseconds.
 pub(super) const RECHECK: Millis = 10;
@@ -47,17 +44,6 @@ const IN_USE_RECHECK: Millis = 1_000;
 /// The longest normal gap between two iterations of the scheduler loop, in milliseconds. A longer
 /// gap means that the host was suspended.
 const MAX_TURN_GAP: Millis = 5 * MAX_SLEEP;
-
-/// The stored form of a declaration.
-#[derive(Serialize, Deserialize)]
-struct DeclaredRow {
-    declaration: Declaration,
-    token: String,
-}
-
-fn row_name(queue: &QueueName) -> String {
-    format!("{ROW_PREFIX}{queue}")
-}
 
 /// Returns the store change that deletes the options with which a client declared the queue, or
 /// `None` if it is not a client-declared queue.
@@ -135,6 +121,8 @@ pub(crate) struct DeclaredTable {
     is_used: bool,
     /// The stored declarations whose queues have not been recovered yet.
     recovered: BTreeMap<QueueName, DeclaredRow>,
+    /// The recovered queues whose interrupted deletion has not been resumed yet.
+    interrupted: BTreeSet<QueueName>,
     /// The number of client-declared queues, by the name of the access token that created them.
     by_token: BTreeMap<String, usize>,
     /// When to check whether each queue with `x-expires` has been unused for too long. `timers` has
@@ -201,6 +189,16 @@ impl DeclaredTable {
         if shared.declared.may_be_outdated.load(Ordering::Relaxed) {
             declared.mark_outdated();
         }
+        if let Some(mark) = row.deletion {
+            // The mark may belong to an earlier queue of this name, so all messages are kept.
+            if declared.may_be_outdated {
+                declared.deletable.get_or_init(Vec::new);
+            }
+            if let Some(deletable) = mark.deletable {
+                declared.deletable.get_or_init(|| deletable);
+            }
+            self.interrupted.insert(queue.clone());
+        }
         Some(declared)
     }
 
@@ -213,12 +211,16 @@ impl DeclaredTable {
     }
 
     /// Reapplies the options of a client-declared queue after a restart. If the queue was declared
-    /// as non-durable, begins to delete it.
+    /// as non-durable or is marked for deletion, begins to delete it.
     pub(super) fn install_recovered(&mut self, shared: &ManagerState, queue: &Arc<QueueState>) {
         if let Some(declared) = &queue.declared {
             let declaration = &declared.declaration;
             self.install(shared, queue, shared.now());
-            if !declaration.durable {
+            if self.interrupted.remove(&queue.name) {
+                tracing::warn!(queue = %queue.name, messages = queue.depth(),
+                    "resuming the interrupted deletion of a queue");
+                shared.begin_deletion(queue, None);
+            } else if !declaration.durable {
                 let messages = queue.depth();
                 if messages > 0 && declared.may_be_outdated {
                     declared.deletable.get_or_init(Vec::new);
@@ -256,7 +258,7 @@ impl DeclaredTable {
     }
 
     /// Forgets a queue that was deleted, whether by a client or by an operator.
-    pub(super) fn forget(&mut self, queue: &QueueState) {
+    pub(super) fn forget(&mut self, shared: &ManagerState, queue: &QueueState) {
         let Some(declared) = &queue.declared else {
             return;
         };
@@ -271,7 +273,7 @@ impl DeclaredTable {
         }
         self.set_check(&queue.name, None);
         self.too_long.remove(&queue.name);
-        self.deletions.finish(&queue.name);
+        self.deletions.finish(shared, queue);
     }
 
     /// Schedules the checks of a declared queue whose messages or consumers have changed.

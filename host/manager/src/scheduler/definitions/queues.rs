@@ -272,7 +272,7 @@ impl Manager {
         self.machines.forget(name);
         self.notes.by_queue.remove(name);
         if let Some(queue_state) = &queue_state {
-            self.declared.forget(queue_state);
+            self.declared.forget(&self.cx.shared, queue_state);
         }
         if !queue_state.is_some_and(|it| declared::is_temporary(&it)) {
             self.cx.announce("queue", name.as_str(), now);

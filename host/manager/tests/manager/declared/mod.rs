@@ -4,6 +4,7 @@ mod damage;
 mod dead_letters;
 mod expiry;
 mod handlers;
+mod interruptions;
 mod length;
 mod lifetime;
 mod limits;

@@ -1,0 +1,75 @@
+//! Deletions and purges during a crash, or while the store is stalled or full.
+
+use oncue_core::declared::Declaration;
+use oncue_manager::ManagerConfig;
+use oncue_manager::contract::consumer::{Outcome, Subscribe};
+use oncue_manager::contract::declared::{Connection, DeleteIf};
+
+use super::{TO_DEFAULT, create, dead_letters_to, declare, is_stored, new_queue};
+use crate::rig::Rig;
+use crate::subscriptions::{deliveries, open};
+use crate::values::name;
+
+#[test]
+fn a_restart_finishes_a_deletion_that_a_transaction_relied_on() {
+    let (mut rig, store) = Rig::faulty();
+    declare(&mut rig, "q", &[]);
+    rig.put("q", "a");
+    let (handle, queue, by) = (rig.handle.clone(), name("q"), Connection::default());
+    let mut receiver = open(&mut rig);
+    receiver.get(&queue, false).unwrap().unwrap();
+    receiver.settle(1, false, Outcome::Ack).unwrap();
+    store.stall();
+    let mut deletion = Box::pin(handle.declared().delete(&queue, DeleteIf::default(), &by));
+    assert!(rig.poll(&mut deletion).is_none());
+    rig.settle();
+    let mut commit = Box::pin(receiver.commit(Vec::new(), None));
+    rig.settle();
+    assert!(rig.poll(&mut commit).is_none());
+    assert!(store.resume_one());
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.settle();
+    assert!(!is_stored(&rig, "q"));
+}
+
+#[test]
+fn a_second_purge_waits_for_the_first() {
+    let (mut rig, store) = Rig::faulty();
+    declare(&mut rig, "q", &[]);
+    rig.put("q", "a");
+    let (handle, queue, by) = (rig.handle.clone(), name("q"), Connection::default());
+    store.stall();
+    let mut first = Box::pin(handle.declared().purge(&queue, &by));
+    let mut second = Box::pin(handle.declared().purge(&queue, &by));
+    assert!(rig.poll(&mut first).is_none());
+    assert!(rig.poll(&mut second).is_none());
+    store.resume();
+    assert_eq!(rig.ask(first).unwrap(), 1);
+    assert_eq!(rig.ask(second).unwrap(), 0);
+}
+
+#[test]
+fn a_full_store_keeps_a_rejected_message_of_an_auto_delete_queue() {
+    let (mut rig, store) = Rig::faulty();
+    declare(&mut rig, "dead", &[]);
+    let arguments = [TO_DEFAULT, dead_letters_to("dead")];
+    let declaration = Declaration::new(true, false, true, arguments).unwrap();
+    create(
+        &mut rig,
+        new_queue("q", declaration, &Connection::default()),
+    )
+    .unwrap();
+    rig.put("q", "a");
+    let mut receiver = open(&mut rig);
+    receiver.subscribe(Subscribe::new(name("q"), 0)).unwrap();
+    assert_eq!(deliveries(&mut rig, &mut receiver).len(), 1);
+    store.set_full(true);
+    receiver.settle(1, false, Outcome::Reject).unwrap();
+    receiver.flush();
+    drop(receiver);
+    for _ in 0..10 {
+        rig.advance(100);
+    }
+    assert!(!is_stored(&rig, "q"));
+    assert_eq!(rig.bodies("oncue.dead-letter"), ["a"]);
+}
