@@ -100,7 +100,7 @@ pub(crate) struct Losses(Mutex<BTreeMap<QueueName, (u64, Loss, Timestamp)>>);
 
 impl Losses {
     #[cold]
-    pub(super) fn note(&self, queue: &QueueName, loss: Loss, now: Timestamp) {
+    pub(crate) fn note(&self, queue: &QueueName, loss: Loss, now: Timestamp) {
         self.note_many(queue, 1, loss, now);
     }
 
