@@ -74,11 +74,7 @@ impl Handle {
         mut amend: impl FnMut(&mut Put, &mut Unit) + Send,
     ) -> Result<Vec<PutAnswer>, ApiError> {
         if puts.len() > MAX_UNIT_PUTS {
-            let text = format!(
-                "the request has {count} puts but the maximum is {MAX_UNIT_PUTS}; split it",
-                count = puts.len()
-            );
-            return Err(ApiError::new(Code::UnitTooLarge, text));
+            return Err(too_many_puts(puts.len()));
         }
         if self.shared.phase() == Phase::Cancelling {
             return Err(stopping());
@@ -519,4 +515,10 @@ pub(super) fn in_use(queue: &QueueName, id: MessageId) -> ApiError {
 /// Returns whether the message is being processed by a task or an external consumer.
 pub(super) fn is_in_flight(state: MessageState) -> bool {
     matches!(state, MessageState::InUnit | MessageState::Leased(_))
+}
+
+#[cold]
+fn too_many_puts(count: usize) -> ApiError {
+    let text = format!("the request has {count} puts but the maximum is {MAX_UNIT_PUTS}; split it");
+    ApiError::new(Code::UnitTooLarge, text)
 }

@@ -190,12 +190,8 @@ impl Task {
             return Ok(known);
         }
         if queue_state.declared.is_some() {
-            let admitted = (self.shared).admit_unreserved(
-                queue_state,
-                put.header.put_time,
-                &mut put,
-                &unit.puts,
-            );
+            let (shared, now) = (&self.shared, put.header.put_time);
+            let admitted = shared.admit_unreserved(queue_state, now, &mut put, &unit.puts);
             admitted.map_err(beyond_declared_limit)?;
             unit.note_destination(queue_state);
         }

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use oncue_core::declared::{Arguments, DeathReason, Length};
 use oncue_core::definition::Delivery;
-use oncue_core::message::Sequence;
+use oncue_core::message::{Message, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::Put;
+use oncue_core::unit_of_work::{OwnerId, Put};
 use oncue_store::{Browse, Select, Take};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -540,15 +540,20 @@ impl ManagerState {
                     self.note_if_unhandled(queue);
                 }
             }
-            let discards = taken.into_iter().map(|message| Discard {
-                queue: Arc::clone(queue),
-                owner,
-                message,
-                reason: DeathReason::MaxLength,
-            });
-            self.declared.add_to_backlog(discards);
-            self.inbox.wake_loop();
+            self.discard_overflow(queue, owner, taken);
         }
         false
+    }
+
+    /// Passes the messages that a length limit has pushed out to the scheduler, which removes them.
+    fn discard_overflow(&self, queue: &Arc<QueueState>, owner: OwnerId, taken: Vec<Message>) {
+        let discards = taken.into_iter().map(|message| Discard {
+            queue: Arc::clone(queue),
+            owner,
+            message,
+            reason: DeathReason::MaxLength,
+        });
+        self.declared.add_to_backlog(discards);
+        self.inbox.wake_loop();
     }
 }

@@ -92,13 +92,7 @@ impl HomeTable {
         ] {
             unmet.extend(lacks.then(|| cure.to_owned()));
         }
-        // The switch would wait for the stopped channel, blocking handlers and puts.
-        let way_back = catalog.shared.channels.get(from);
-        if way_back.is_some_and(|it| it.status.lock().progress.stop.is_some()) {
-            unmet.push(format!(
-                "the channel back to \"{from}\" is stopped (start the channel)"
-            ));
-        }
+        unmet.extend(stopped_return_channel(catalog, from));
         if let Some(precautions) = &needs.precautions {
             let missing = unmet_precautions(catalog, targets, entry, from, precautions);
             unmet.extend(missing);
@@ -261,4 +255,12 @@ fn side_of(shared: &ManagerState, queue: &QueueName, row: &MoveRow, theirs: &Mov
         messages: 0,
         ..theirs.clone()
     })
+}
+
+/// Describes the problem if the channel back to `from` is stopped. The switch would wait for that
+/// channel, blocking handlers and puts.
+fn stopped_return_channel(catalog: &Catalog, from: &ManagerName) -> Option<String> {
+    let channel = catalog.shared.channels.get(from)?;
+    let is_stopped = channel.status.lock().progress.stop.is_some();
+    is_stopped.then(|| format!("the channel back to \"{from}\" is stopped (start the channel)"))
 }
