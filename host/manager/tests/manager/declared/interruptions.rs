@@ -2,7 +2,7 @@
 
 use oncue_core::declared::Declaration;
 use oncue_manager::ManagerConfig;
-use oncue_manager::contract::consumer::{Outcome, Subscribe};
+use oncue_manager::contract::consumer::{Ending, Outcome, Subscribe};
 use oncue_manager::contract::declared::{Connection, DeleteIf};
 
 use super::{TO_DEFAULT, create, dead_letters_to, declare, is_stored, new_queue};
@@ -66,7 +66,9 @@ fn a_full_store_keeps_a_rejected_message_of_an_auto_delete_queue() {
     store.set_full(true);
     receiver.settle(1, false, Outcome::Reject).unwrap();
     receiver.flush();
-    drop(receiver);
+    receiver.close(Ending::Lost);
+    // The rejection is committed by a spawned task, which `advance` does not run.
+    rig.ask(std::future::poll_fn(|cx| receiver.poll_flushed(cx)));
     for _ in 0..10 {
         rig.advance(100);
     }
