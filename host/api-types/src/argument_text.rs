@@ -88,7 +88,7 @@ mod tests {
             assert!(argument.accepts_text(text), "{text}");
             assert!(!argument.accepts_text(other), "{text} matches {other}");
         }
-        assert_eq!(bind("1.0"), Some(Argument::Integer(1)));
+        assert_eq!(bind("1.0"), Some(Argument::number(1.0)));
         assert_eq!(bind("\"5\""), Some(Argument::Text("5".to_owned())));
         assert_eq!(bind("null"), Some(Argument::Void));
     }

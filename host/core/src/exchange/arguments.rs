@@ -15,8 +15,8 @@ const MODE: &str = "x-match";
 /// The magnitude from which an `f64` can no longer represent every integer.
 const EXACT_LIMIT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
-/// The value of a binding's argument or of a message's header. Numbers are compared by value,
-/// regardless of the AMQP numeric type in which they were sent.
+/// The value of a binding's argument or of a message's header. As on RabbitMQ, the width of a
+/// number does not matter, but an integer never equals a float.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Argument {
@@ -24,7 +24,7 @@ pub enum Argument {
     Void,
     Boolean(bool),
     Integer(i64),
-    /// A number with a fractional part, stored as the bits of an `f64`. Create it with
+    /// A floating-point number, stored as the bits of an `f64`. Create it with
     /// [`Argument::number`].
     Float(u64),
     Text(String),
@@ -33,18 +33,34 @@ pub enum Argument {
 }
 
 impl Argument {
-    /// Converts a floating-point number to an argument. A whole number becomes an integer.
+    /// Converts a floating-point number to an argument.
     ///
-    /// NaN, infinity and numbers outside the range of `i64` become [`Argument::Encoded`], because
+    /// NaN, infinity and magnitudes of 2^53 or more become [`Argument::Encoded`], because
     /// they could not be read back from a JSON number. JSON has no NaN or infinity, and
     /// [`Self::of_raw`] refuses numbers that large.
     #[must_use]
     pub fn number(value: f64) -> Self {
-        match (value.abs() < i64::MAX as f64, value.fract() == 0.0) {
-            (true, true) => Self::Integer(value as i64),
-            (true, false) => Self::Float(value.to_bits()),
-            (false, _) => Self::encoded(FieldValue::float(value)),
+        match value.abs() < EXACT_LIMIT {
+            true => Self::Float(value.to_bits()),
+            false => Self::encoded(FieldValue::float(value)),
         }
+    }
+
+    /// Converts a whole float to an integer, for comparison with untyped text.
+    fn untyped(self) -> Self {
+        match self {
+            Self::Float(bits) if f64::from_bits(bits).fract() == 0.0 => {
+                Self::Integer(f64::from_bits(bits) as i64)
+            }
+            other => other,
+        }
+    }
+
+    fn decoded(&self) -> Option<FieldValue> {
+        let Self::Encoded(bytes) = self else {
+            return None;
+        };
+        TableRef::new(bytes).ok()?.get("")
     }
 
     /// Returns the argument for a number that was parsed from text. Returns `None` if it is not
@@ -114,7 +130,22 @@ impl Argument {
     /// Returns whether a header with this typed value satisfies the argument.
     #[must_use]
     pub fn accepts(&self, header: &Self) -> bool {
-        *self == Self::Void || self == header
+        if *self == Self::Void || self == header {
+            return true;
+        }
+        // RabbitMQ also matches these values of different types.
+        match self.decoded() {
+            Some(FieldValue::Timestamp(seconds)) => {
+                i64::try_from(seconds).is_ok_and(|it| *header == Self::Integer(it))
+            }
+            Some(FieldValue::Array(items)) if items.is_empty() => {
+                header.decoded() == Some(FieldValue::Table(FieldTable::default()))
+            }
+            Some(FieldValue::Table(table)) if table.is_empty() => {
+                header.decoded() == Some(FieldValue::Array(Vec::new()))
+            }
+            _ => false,
+        }
     }
 
     /// Returns whether a property satisfies the argument. Properties are always text, so the
@@ -131,7 +162,7 @@ impl Argument {
                     Ok(integer) => Some(Self::Integer(integer)),
                     Err(_) => property.parse().ok().and_then(Self::parsed_number),
                 };
-                number.as_ref() == Some(self)
+                number.map(Self::untyped) == Some(self.clone().untyped())
             }
             Self::Encoded(_) => false,
         }
@@ -155,10 +186,10 @@ impl fmt::Display for Argument {
             Self::Void => formatter.write_str("any"),
             Self::Boolean(value) => write!(formatter, "{value}"),
             Self::Integer(value) => write!(formatter, "{value}"),
-            Self::Float(bits) => write!(formatter, "{}", f64::from_bits(*bits)),
+            Self::Float(bits) => write!(formatter, "{:?}", f64::from_bits(*bits)),
             Self::Text(text) => write!(formatter, "{text:?}"),
             Self::Encoded(bytes) => {
-                let value = TableRef::new(bytes).ok().and_then(|table| table.get(""));
+                let value = self.decoded();
                 match (value.as_ref().and_then(FieldValue::text), value) {
                     (Some(text), Some(FieldValue::Decimal { .. })) => {
                         write!(formatter, "decimal({text})")

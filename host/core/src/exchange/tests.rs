@@ -271,3 +271,22 @@ fn one_token_cannot_take_the_whole_table() {
     assert_eq!(refused, Err(Code::TooManyDefinitions));
     assert_eq!(plan.bind(&binding, true, &other), Ok(true));
 }
+
+#[test]
+fn typed_headers_match_as_on_rabbitmq() {
+    let [integer, float, time, array, table] = [
+        FieldValue::Int(5),
+        FieldValue::float(5.0),
+        FieldValue::Timestamp(5),
+        FieldValue::Array(Vec::new()),
+        FieldValue::Table(amqp::FieldTable::default()),
+    ]
+    .map(Argument::of_field);
+    assert!(!integer.accepts(&float) && !float.accepts(&integer));
+    assert!(time.accepts(&integer) && !integer.accepts(&time));
+    assert!(array.accepts(&table) && table.accepts(&array));
+    for number in [integer, float] {
+        assert!(number.accepts_text("5") && number.accepts_text("5.0"));
+        assert_eq!(Argument::of_raw(&number.to_raw()), Some(number));
+    }
+}
