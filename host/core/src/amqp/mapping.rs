@@ -171,6 +171,7 @@ impl Publication {
     /// property names that handlers and HTTP clients see. A value of `None` removes the property.
     ///
     /// A basic property is also removed if its new value is invalid for it, for example too long.
+    /// A header keeps its type if that type can represent the new value.
     #[must_use]
     pub fn with_text_properties(&self, changes: &BTreeMap<&str, Option<&str>>) -> Self {
         let (mut properties, mut headers) = (self.properties(), Vec::new());
@@ -183,7 +184,10 @@ impl Publication {
                 TYPE => properties.kind = short,
                 APP_ID => properties.app_id = short,
                 _ if is_derived_property(name) || name.len() > MAX_SHORT => {}
-                _ => headers.push((name, value.map(FieldValue::from))),
+                _ => headers.push((
+                    name,
+                    value.map(|it| typed_like(self.header(name).as_ref(), it)),
+                )),
             }
         }
         self.with_properties(&properties).with_headers(&headers)
@@ -203,6 +207,28 @@ impl Publication {
             None => derived(header, "", &queue.local().to_amqp()),
         }
     }
+}
+
+/// Parses `text` as a value of the same type as `old`, or returns it as a string if that fails.
+fn typed_like(old: Option<&FieldValue>, text: &str) -> FieldValue {
+    let typed = match old {
+        Some(FieldValue::Bool(_)) => text.parse().ok().map(FieldValue::Bool),
+        Some(FieldValue::Int(_)) => text.parse().ok().map(FieldValue::Int),
+        Some(FieldValue::Float(_)) => text.parse().ok().map(FieldValue::float),
+        Some(FieldValue::Timestamp(_)) => text.parse().ok().map(FieldValue::Timestamp),
+        Some(FieldValue::Decimal { .. }) => parse_decimal(text),
+        Some(FieldValue::Bytes(_)) => Some(FieldValue::Bytes(text.as_bytes().to_vec())),
+        _ => None,
+    };
+    typed.unwrap_or_else(|| FieldValue::from(text))
+}
+
+fn parse_decimal(text: &str) -> Option<FieldValue> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let scale = u8::try_from(fraction.len()).ok()?;
+    let digits = [whole, fraction].concat().parse().ok()?;
+    let is_valid = fraction.bytes().all(|it| it.is_ascii_digit());
+    is_valid.then_some(FieldValue::Decimal { scale, digits })
 }
 
 fn derived(header: &Header, exchange: &str, routing_key: &str) -> Publication {

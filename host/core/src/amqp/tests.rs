@@ -312,3 +312,21 @@ fn a_message_that_never_expires_has_no_expiration() {
         assert_eq!(publication.properties().expiration, None);
     }
 }
+
+#[test]
+fn an_edited_header_keeps_its_type_if_the_text_parses() {
+    let decimal = |scale, digits| FieldValue::Decimal { scale, digits };
+    for (old, text, new) in [
+        (FieldValue::Int(3), "0", FieldValue::Int(0)),
+        (FieldValue::Int(3), "many", FieldValue::from("many")),
+        (FieldValue::from("3"), "0", FieldValue::from("0")),
+        (FieldValue::Bool(true), "false", FieldValue::Bool(false)),
+        (FieldValue::float(1.5), "2", FieldValue::float(2.0)),
+        (decimal(1, 15), "-0.25", decimal(2, -25)),
+    ] {
+        let plain = Publication::routed("", "q").expect("short names");
+        let original = plain.with_headers(&[("n", Some(old))]);
+        let edited = original.with_text_properties(&[("n", Some(text))].into());
+        assert_eq!(edited.header("n"), Some(new));
+    }
+}
