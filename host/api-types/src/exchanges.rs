@@ -86,8 +86,8 @@ api_types! {
     pub struct BindingChanged {
         /// False if the binding was already there, or was already gone.
         pub changed: bool,
-        /// A warning that the binding will not survive a restart. Present if its source exchange or
-        /// its destination is not durable.
+        /// A warning that the binding will not survive a restart, or that its exchange ignores its
+        /// arguments.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub warning: Option<String>,
     }

@@ -192,7 +192,7 @@ impl fmt::Display for Binding {
             write!(formatter, " with key {:?}", self.key)?;
         }
         if !self.arguments.is_empty() {
-            write!(formatter, " if {}", self.arguments)?;
+            write!(formatter, " (arguments: {})", self.arguments)?;
         }
         Ok(())
     }

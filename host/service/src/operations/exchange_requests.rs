@@ -5,7 +5,7 @@ use oncue_access::identity::ExchangeRight;
 use oncue_api_types::{ExchangeAttributes, ExchangeView};
 use oncue_core::code::Code;
 use oncue_core::definition::{Raw, cut_text};
-use oncue_core::exchange::{Binding, Destination, ExchangeName, RoutingError};
+use oncue_core::exchange::{Binding, Destination, ExchangeKind, ExchangeName, RoutingError};
 use oncue_manager::ApiError;
 use oncue_manager::contract::routing::{NON_DURABLE_EXCHANGE, Publish, Published};
 
@@ -38,11 +38,33 @@ impl Exchanges<'_> {
         Ok((self.show(name)?, current.is_none()))
     }
 
-    /// Returns a warning if a binding will not survive a restart, because its source or destination
-    /// is non-durable. Returns `None` if the caller may not change the binding.
+    /// Returns a warning if a binding will not survive a restart, or if its exchange ignores its
+    /// arguments. Returns `None` if the caller may not change the binding.
     #[must_use]
     pub fn binding_warning(self, binding: &Binding) -> Option<String> {
         self.check_binding(binding).ok()?;
+        let warnings = [
+            self.durability_warning(binding),
+            self.filter_warning(binding),
+        ];
+        let warnings = Vec::from_iter(warnings.into_iter().flatten());
+        (!warnings.is_empty()).then(|| warnings.join(". Also, "))
+    }
+
+    fn filter_warning(self, binding: &Binding) -> Option<String> {
+        let name = &binding.source;
+        let kind = self.handle().exchanges().get(name).ok()?.kind;
+        let is_ignored = kind != ExchangeKind::Headers && !binding.arguments.is_empty();
+        is_ignored.then(|| {
+            format!(
+                "exchange \"{name}\" has the type {kind}, so the binding's arguments filter \
+                 nothing; to filter by properties, use a headers exchange",
+                kind = kind.as_str()
+            )
+        })
+    }
+
+    fn durability_warning(self, binding: &Binding) -> Option<String> {
         let if_non_durable = |name: &ExchangeName| {
             let view = self.handle().exchanges().get(name).ok()?;
             (!view.durable).then(|| format!("exchange \"{name}\""))
