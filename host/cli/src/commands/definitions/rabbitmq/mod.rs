@@ -261,6 +261,7 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
     for entry in ours("queues") {
         let added = add_queue(&mut import.topology, entry, default_type);
         import.note("queue", name_of(entry), added);
+        import.note_unprefixed_arguments(entry);
     }
     for entry in ours("bindings") {
         let [source, destination] =
@@ -427,6 +428,20 @@ impl Import {
                 reason,
                 pending: None,
             });
+        }
+    }
+
+    /// Adds an entry to `skipped` for each argument of a queue that lacks the prefix `x-`.
+    fn note_unprefixed_arguments(&mut self, entry: &Raw) {
+        let queue = text(entry, "name").unwrap_or_default();
+        for (name, _) in fields(entry, "arguments") {
+            if !name.starts_with("x-") {
+                let reason = format!(
+                    "queue {queue:?} ignores an argument without the prefix \"x-\", as on \
+                     RabbitMQ; add the prefix, or remove the argument"
+                );
+                self.note("queue argument", name.clone(), Err(reason));
+            }
         }
     }
 

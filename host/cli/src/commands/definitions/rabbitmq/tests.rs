@@ -128,3 +128,13 @@ fn a_default_queue_type_that_is_not_a_string_is_refused() {
     let file: Raw = serde_json::from_str(file).expect("JSON");
     assert!(convert(&file, None).is_err_and(|it| it.contains("default_queue_type")));
 }
+
+#[test]
+fn a_queue_argument_without_its_prefix_is_reported() {
+    let file = r#"{"queues": [{"name": "q", "arguments": {"expires": 9, "x-max-length": 1}}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    let import = convert(&file, None).expect("an import");
+    let skipped = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
+    assert_eq!(skipped, ["expires"]);
+    assert_eq!(import.topology.declared.len(), 1);
+}
