@@ -49,6 +49,9 @@ api_types! {
         /// that an import accepts. `properties` shows their scalar values.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub amqp: Option<String>,
+        /// An opaque checksum with which an import detects edits to the fields that `amqp` repeats.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub amqp_check: Option<String>,
         /// The time at which the message was put.
         pub put_time: u64,
         /// The time at which the message expires.

@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 
 use super::fields::{Faults, integer, join, known_fields, shown, text, word};
 use super::message_fields::{PROPERTY_ROOM, set_body};
-use super::put;
+use super::{amqp_check, put};
 
 /// The maximum number of dead letters in one import request.
 const MAX_LETTERS: usize = 1_000;
@@ -40,6 +40,7 @@ const OWN_FIELDS: &[&str] = &[
     "body-base64",
     "properties",
     "amqp",
+    "amqp-check",
     "put-time",
     "expires",
     "hop-count",
@@ -193,7 +194,11 @@ fn letter(mut fields: Reader<'_, '_>, room: &mut usize) -> Option<ExportedLetter
         put::set_properties(&mut options, raw, &path, room, fields.faults);
     }
     if let Some(publication) = fields.optional("amqp", publication) {
-        restore(&mut options, &publication);
+        let given = fields.fields.clone();
+        let checked = fields.optional("amqp-check", |raw| {
+            amqp_check::reconcile(&publication, &given, text(raw)?)
+        });
+        restore(&mut options, &checked.unwrap_or(publication));
     }
     for fault in put_faults(&options) {
         fields

@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use oncue_api_types::{DeadLetterJson, LeaseJson, MessageJson};
+use oncue_core::amqp::Publication;
 use oncue_core::message::{Header, Message};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::format_millis;
@@ -11,7 +12,7 @@ use oncue_manager::api::{Browsed, MessageState};
 use oncue_manager::contract::amqp::for_export;
 use serde_json::{Map, Value};
 
-use super::{NON_PERSISTENT, PERSISTENT, header, lease, property_headers, text};
+use super::{NON_PERSISTENT, PERSISTENT, amqp_check, header, lease, property_headers, text};
 
 /// The queue, state and lease that a response reports together with a message.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +84,7 @@ pub(crate) fn to_json(message: &Message, context: MessageContext<'_>) -> Message
         ..
     } = message;
     let (state, until) = context.state.map(state_words).unzip();
-    MessageJson {
+    let mut json = MessageJson {
         id: header.id.to_string(),
         queue: context.queue.to_string(),
         state,
@@ -97,6 +98,7 @@ pub(crate) fn to_json(message: &Message, context: MessageContext<'_>) -> Message
         content_type: header.content_type.clone(),
         properties: properties(header),
         amqp: header.amqp.as_ref().map(|it| for_export(it).to_text()),
+        amqp_check: None,
         put_time: header.put_time.0,
         expires: header
             .expires
@@ -117,7 +119,15 @@ pub(crate) fn to_json(message: &Message, context: MessageContext<'_>) -> Message
         body: None,
         body_base64: None,
         body_omitted: false,
+    };
+    if header
+        .amqp
+        .as_ref()
+        .is_some_and(Publication::has_properties)
+    {
+        json.amqp_check = Some(amqp_check::of(&json));
     }
+    json
 }
 
 /// Returns a browsed message as an entry of a list.

@@ -2,6 +2,7 @@
 //!
 //! This module knows no routes or statuses. The response types are in `oncue-api-types`.
 
+mod amqp_check;
 pub(crate) mod case;
 pub(crate) mod cloud_event;
 pub(crate) mod event_json;
