@@ -103,6 +103,14 @@ fn settle_all(receiver: &mut Receiver, outcome: Outcome) {
     receiver.flush();
 }
 
+/// Rejects every message on the queue `q`.
+pub(crate) fn reject_all(rig: &mut Rig) {
+    let mut receiver = subscribed(rig, Subscribe::new(name("q"), 0));
+    deliveries(rig, &mut receiver);
+    receiver.settle(0, true, Reject).unwrap();
+    assert!(rig.ask(receiver.commit(Vec::new(), None)).is_ok());
+}
+
 fn states(rig: &Rig) -> Vec<ConsumerState> {
     let views = rig.handle.consumers().list(None, &VisibleQueues::default());
     views.into_iter().map(|view| view.state).collect()

@@ -97,6 +97,16 @@ impl ManagerState {
             Body::Whole(bytes) => bytes.clone(),
             stored => self.store.read_body(stored, 0, message.header.size)?,
         };
+        if declared.declaration.exchange_for_own_keys() == Some("")
+            && self.has_unchecked_keys(&queue.name, message)
+        {
+            reservations.note_discard(&queue.name, reason, true);
+            reservations.tallies.push(Tally::Undeliverable);
+            reservations.has_lost_copy = true;
+            unit.puts
+                .push(self.keep_unchecked(&queue.name, message, &body, reason));
+            return Ok(());
+        }
         let message = (&message.header, &body);
         reservations.begin_message();
         let counted = reservations.tallies.len();
@@ -119,6 +129,51 @@ impl ManagerState {
         }
         unit.puts.extend(letters);
         Ok(())
+    }
+
+    /// Returns whether using a message's routing keys as queue names could deliver it to a queue
+    /// that its publisher cannot reach.
+    ///
+    /// A backout or a handler's forward brings a message to `queue` without any check of its keys.
+    /// They are safe if the message's exchange routes it to `queue` or to every queue they name.
+    fn has_unchecked_keys(&self, queue: &QueueName, message: &Message) -> bool {
+        let header = &message.header;
+        let is_from_handler = (header.put_by.as_ref()).is_some_and(|by| by.starts_with("process/"));
+        if message.dead_letter.is_none() && !is_from_handler {
+            return false;
+        }
+        // A publish to the default exchange needs the right `put` for each key.
+        let Some(sent) = header.amqp.as_ref().filter(|it| !it.exchange().is_empty()) else {
+            return false;
+        };
+        let keys = sent.all_routing_keys();
+        let keys = Vec::from_iter(keys.iter().map(String::as_str));
+        let reached = ExchangeName::new(sent.exchange())
+            .ok()
+            .and_then(|it| self.destinations(&it, &keys, &LetterHeaders(header)).ok())
+            .unwrap_or_default();
+        let mut named = keys.iter().map(|key| QueueName::from_amqp_address(key));
+        !(reached.contains(queue) || named.all(|to| to.is_some_and(|it| reached.contains(&it))))
+    }
+
+    /// Returns a put that saves a message with unchecked keys on the manager's dead-letter queue.
+    #[cold]
+    fn keep_unchecked(
+        &self,
+        queue: &QueueName,
+        message: &Message,
+        body: &Bytes,
+        reason: DeathReason,
+    ) -> Put {
+        let detail = format!(
+            "queue \"{queue}\" dead-letters by routing key, but the message's keys name a queue \
+             that its exchange does not route it to; resend the message to the intended queue, \
+             and declare \"{queue}\" with x-dead-letter-routing-key"
+        );
+        // A redrive to a backout queue would remove the record that marks the keys as unchecked.
+        let record = message.dead_letter.as_deref();
+        let origin = record.map_or(queue, |it| &it.first.as_deref().unwrap_or(it).queue);
+        self.keep_original(origin, (&message.header, body), reason, detail)
     }
 
     /// Dead-letters a message that is discarded from a declared queue. Counts the discard, and

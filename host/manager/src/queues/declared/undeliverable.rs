@@ -62,6 +62,19 @@ impl ManagerState {
              message",
             cause = reason.as_str()
         );
+        self.keep_original(queue, (header, body), reason, detail)
+    }
+
+    /// Returns a put that saves a discarded message on the manager's dead-letter queue, with its
+    /// routing keys unchanged. A redrive sends the message to `queue`.
+    #[cold]
+    pub(super) fn keep_original(
+        &self,
+        queue: &QueueName,
+        (header, body): (&Header, &Bytes),
+        reason: DeathReason,
+        detail: String,
+    ) -> Put {
         let mut header = header.clone();
         envelope::keep_correlation(&mut header);
         let mut kept = self.keep_for(queue, (&header, body), detail);

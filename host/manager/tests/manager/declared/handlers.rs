@@ -4,6 +4,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Boolean, Integer, Text};
 use oncue_core::exchange::ExchangeName;
 use oncue_core::outcome::{CallEnd, Failure};
+use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::consumer::Subscribe;
 use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
@@ -15,7 +16,7 @@ use super::{
     get_from, loss, new_queue,
 };
 use crate::rig::Rig;
-use crate::subscriptions::{deliveries, open};
+use crate::subscriptions::{deliveries, open, reject_all};
 use crate::values::{name, request, retry};
 
 #[test]
@@ -293,4 +294,56 @@ fn a_put_beyond_the_declared_length_names_that_limit() {
     let task = rig.task_of("in");
     let refused = task.put(request("q", "b", PutOptions::default()));
     assert!(matches!(refused, Err(PortError::Full(text)) if text.contains("x-max-length")));
+}
+
+#[test]
+fn a_backout_or_forward_does_not_let_a_routing_key_reach_another_queue() {
+    for (is_forwarded, origin) in [(false, "in"), (true, "q")] {
+        for key in ["payments", "audit"] {
+            let mut rig = Rig::new();
+            rig.define("payments", &[]);
+            rig.define("audit", &[]);
+            declare(&mut rig, "q", &[TO_DEFAULT]);
+            rig.trigger_plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+            rig.define("in", &[("backout-queue", "q"), ("backout-threshold", "1")]);
+            bind_to_fanout(&mut rig, "in");
+            bind_to_fanout(&mut rig, "audit");
+            let publish = Publish {
+                exchange: ExchangeName::new("amq.fanout").unwrap(),
+                key: key.to_owned(),
+                body: b"x".to_vec().into(),
+                options: PutOptions::default(),
+            };
+            let handle = rig.handle.clone();
+            rig.ask(
+                handle
+                    .exchanges()
+                    .commit_publishing(Unit::default(), vec![publish], None),
+            )
+            .unwrap();
+            let task = rig.task_of("in");
+            let Got::Message(input) = rig.get(&task) else {
+                panic!("a message is there");
+            };
+            if is_forwarded {
+                task.forward(&input, &name("q")).expect("a forward");
+                rig.end(&task, CallEnd::Ok);
+            } else {
+                let failure = Failure::Retry {
+                    reason: "broken".to_owned(),
+                    after: None,
+                };
+                rig.end(&task, CallEnd::Failed(failure));
+            }
+            assert_eq!(rig.depth("q"), 1);
+            reject_all(&mut rig);
+            assert_eq!((rig.depth("q"), rig.depth("payments")), (0, 0));
+            if key == "audit" {
+                assert_eq!(rig.bodies("audit"), ["x", "x"]);
+            } else {
+                let kept = rig.browse("oncue.dead-letter").remove(0).message;
+                assert_eq!(kept.dead_letter.unwrap().queue, name(origin));
+            }
+        }
+    }
 }
