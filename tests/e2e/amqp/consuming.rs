@@ -20,6 +20,7 @@ fn consumers_get_each_message_until_it_is_settled() {
     a_lost_connection_returns_its_messages(connect(), &mut connect());
     a_consumer_that_never_reads_holds_up_nobody(connect(), &mut connect());
     a_quorum_queue_counts_deliveries(&mut connect());
+    a_waiting_ack_restores_credit(&mut connect());
     mistakes_get_their_reply_codes(&mut connect());
 }
 
@@ -179,6 +180,37 @@ fn a_quorum_queue_counts_deliveries(client: &mut Client) {
         );
     }
     client.ack(delivery.tag, false);
+}
+
+fn a_waiting_ack_restores_credit(client: &mut Client) {
+    fill(client, "results", &[]);
+    for (argument, limit, global) in [
+        ("x-message-ttl", 0, false),
+        ("x-max-length", 1, false),
+        ("x-max-length", 1, true),
+    ] {
+        let queue = format!("{argument}-{global}");
+        client
+            .declare_with(&queue, Kind::Durable, &[(argument, Field::Int(limit))])
+            .unwrap();
+        client.qos(1, global);
+        client.consume(&queue, "", MANUAL).unwrap();
+        client.put(&queue, "first");
+        client.expect_deliveries(&["first"]);
+        if limit > 0 {
+            client.put(&queue, "waiting");
+            assert_eq!(client.ready(&queue), 1);
+        }
+        client.put("results", "result");
+        client.ack(1, false);
+        client.put(&queue, "next");
+        if limit > 0 {
+            client.expect_deliveries(&["waiting"]);
+            client.ack(2, false);
+        }
+        client.expect_deliveries(&["next"]);
+        client.reopen();
+    }
 }
 
 fn mistakes_get_their_reply_codes(client: &mut Client) {

@@ -337,6 +337,12 @@ impl Consuming {
             .map_err(precondition_failed)
     }
 
+    /// Restores the prefetch credit of acknowledgements that cannot be submitted yet, on queues
+    /// that might otherwise discard messages.
+    pub(super) fn restore_credit(&mut self) {
+        self.receiver.restore_credit();
+    }
+
     pub(super) fn submit(&mut self) {
         self.receiver.flush();
     }

@@ -164,6 +164,8 @@ impl Channel {
         if self.transaction.is_none() && self.publishing.is_complete() {
             self.has_waiting_acks = false;
             self.consuming.submit();
+        } else if self.has_waiting_acks {
+            self.consuming.restore_credit();
         }
     }
 

@@ -44,6 +44,8 @@ pub struct Receiver {
     unacked: BTreeMap<u64, Held>,
     /// The outcomes that wait for the next flush or commit.
     staged: Vec<(u64, Held, Outcome)>,
+    /// The number of leading entries of `staged` that [`Self::restore_credit`] has checked.
+    staged_checked: usize,
     is_closed: bool,
 }
 
@@ -58,6 +60,7 @@ impl Receiver {
             last_tag: 0,
             unacked: BTreeMap::new(),
             staged: Vec::new(),
+            staged_checked: 0,
             is_closed: false,
         }
     }
@@ -302,6 +305,20 @@ impl Receiver {
         Ok(())
     }
 
+    /// Restores the prefetch credit of staged acknowledgements whose flush has to wait. This
+    /// applies only where a length limit or a time to live could discard messages in the meantime.
+    /// Nothing is written, and a rollback does not take the credit back.
+    pub fn restore_credit(&mut self) {
+        let checked = std::mem::replace(&mut self.staged_checked, self.staged.len());
+        let mut is_restored = false;
+        for (_, held, outcome) in self.staged.iter_mut().skip(checked) {
+            is_restored |= matches!(outcome, Outcome::Ack) && held.restore_credit_early();
+        }
+        if is_restored {
+            self.dispatch();
+        }
+    }
+
     /// Submits the staged outcomes. A failure is reported as [`ConsumerEvent::Failed`].
     pub fn flush(&mut self) {
         if !self.staged.is_empty() {
@@ -331,6 +348,7 @@ impl Receiver {
 
     /// Discards the staged outcomes. Their messages are unacknowledged again.
     pub fn rollback(&mut self) {
+        self.staged_checked = 0;
         let staged = self.staged.drain(..);
         self.unacked
             .extend(staged.map(|(tag, held, _)| (tag, held)));
@@ -473,6 +491,7 @@ impl Receiver {
             Outcome::Return => (held, Verdict::Return),
             Outcome::Reject => (held, Verdict::Reject),
         };
+        self.staged_checked = 0;
         let staged = std::mem::take(&mut self.staged);
         staged.into_iter().map(verdict).collect()
     }

@@ -165,6 +165,12 @@ impl Receiver {
         self.inner.settle(tag, multiple, outcome)
     }
 
+    /// Restores the prefetch credit of acknowledgements that cannot be submitted yet, on queues
+    /// that might otherwise discard messages.
+    pub fn restore_credit(&mut self) {
+        self.inner.restore_credit();
+    }
+
     /// Submits the acknowledgements and rejections that [`Self::settle`] has buffered.
     pub fn flush(&mut self) {
         self.inner.flush();

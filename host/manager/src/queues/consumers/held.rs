@@ -31,6 +31,10 @@ pub(crate) struct Held {
     pub(super) id: MessageId,
     pub(super) attempts: Attempts,
     pub(super) past: Option<Past>,
+    /// Whether a declared queue's length limit or a time to live applied to the delivery.
+    pub(super) is_perishable: bool,
+    /// Whether [`Self::restore_credit_early`] has freed the message's prefetch credit.
+    pub(super) is_credit_restored: bool,
     /// The message's history entry, kept so that the acknowledgement can be recorded without
     /// reading the message again.
     pub(super) history: Entry,
@@ -56,9 +60,11 @@ impl Held {
     }
 
     /// Returns the consumer whose prefetch limit this message counts towards. Returns `None` for a
-    /// get or an auto-ack subscription.
+    /// get or an auto-ack subscription, or if the credit was restored early.
     pub(super) fn creditor(&self) -> Option<&Consumer> {
-        self.consumer.as_deref().filter(|it| !it.auto_ack)
+        self.consumer
+            .as_deref()
+            .filter(|it| !it.auto_ack && !self.is_credit_restored)
     }
 
     /// Stops counting the message against its subscription's prefetch.
@@ -66,6 +72,18 @@ impl Held {
         if let Some(consumer) = self.creditor() {
             consumer.unacked.fetch_sub(1, Ordering::SeqCst);
         }
+    }
+
+    /// Stops counting the message against any prefetch limit before it is settled, if its queue
+    /// might discard messages for lack of credit. Returns whether credit was restored.
+    pub(crate) fn restore_credit_early(&mut self) -> bool {
+        let Some(consumer) = self.creditor().filter(|_| self.is_perishable) else {
+            return false;
+        };
+        self.restore_own_credit();
+        consumer.mailbox.restore_one_shared_credit();
+        self.is_credit_restored = true;
+        true
     }
 
     /// Updates the metrics and the trace when the client receives the message.

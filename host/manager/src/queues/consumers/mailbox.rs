@@ -386,6 +386,11 @@ impl Mailbox {
         }
     }
 
+    /// Stops counting one message towards the shared prefetch limit.
+    pub(super) fn restore_one_shared_credit(&self) {
+        self.state.lock().unacked -= 1;
+    }
+
     /// Releases the memory quota used by this many messages, once they have been removed or
     /// returned to their queues.
     pub(super) fn forget(&self, messages: usize) {

@@ -187,6 +187,8 @@ impl State {
             id: header.id,
             attempts: message.attempts,
             past: self.redeliveries.of(header.id.sequence),
+            is_perishable: self.is_perishable,
+            is_credit_restored: false,
             history: Entry::of(&subscribers.queue.name, message),
             summary: None,
         }
