@@ -21,6 +21,7 @@ fn consumers_get_each_message_until_it_is_settled() {
     a_consumer_that_never_reads_holds_up_nobody(connect(), &mut connect());
     a_quorum_queue_counts_deliveries(&mut connect());
     a_waiting_ack_restores_credit(&mut connect());
+    a_single_active_quorum_queue_refuses_gets(&mut connect());
     mistakes_get_their_reply_codes(&mut connect());
 }
 
@@ -210,6 +211,20 @@ fn a_waiting_ack_restores_credit(client: &mut Client) {
         }
         client.expect_deliveries(&["next"]);
         client.reopen();
+    }
+}
+
+fn a_single_active_quorum_queue_refuses_gets(client: &mut Client) {
+    for (kind, expected) in [("classic", Ok(None)), ("quorum", Err(405))] {
+        let queue = format!("single-{kind}");
+        let arguments = [
+            ("x-queue-type", kind.into()),
+            ("x-single-active-consumer", Field::Bool(true)),
+        ];
+        client
+            .declare_with(&queue, Kind::Durable, &arguments)
+            .unwrap();
+        assert_eq!(client.get(&queue, true).map_err(|it| it.code), expected);
     }
 }
 

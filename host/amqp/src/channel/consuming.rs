@@ -318,7 +318,12 @@ impl Consuming {
         let Some(got) = self.context.client.unless_ending(get) else {
             return Ok(());
         };
-        match got.map_err(|error| queues::refuse(&self.context, &queue, &error))? {
+        let refuse = |error: ApiError| match error.code {
+            // The usual text for this code describes an exclusive queue.
+            Code::QueueLocked => refusal::exception(&error),
+            _ => queues::refuse(&self.context, &queue, &error),
+        };
+        match got.map_err(refuse)? {
             Some((delivery, remaining)) => self.send(&delivery, remaining)?,
             None => self.context.outbox.send(Method::BasicGetEmpty),
         }

@@ -215,7 +215,8 @@ impl Receiver {
     /// still ready.
     ///
     /// # Errors
-    /// Those of [`Self::subscribe`] except `consumer-conflict`, or a failed read.
+    /// Those of [`Self::subscribe`] except `consumer-conflict`, a failed read, or `queue-locked`
+    /// for a quorum queue in single-active-consumer mode.
     pub fn get(
         &mut self,
         queue: &QueueName,
@@ -225,6 +226,13 @@ impl Receiver {
             return Err(share_used_up());
         }
         let (subscribers, shared) = (self.open(queue)?, &self.handle.shared);
+        if subscribers.queue.is_quorum() && subscribers.has_single_active_consumer() {
+            let text = format!(
+                "cannot obtain access to locked queue \"{queue}\": a quorum queue with a single \
+                 active consumer does not support basic.get; use basic.consume"
+            );
+            return Err(ApiError::new(Code::QueueLocked, text));
+        }
         let Some((held, message)) = subscribers.take_one(shared)? else {
             shared.check_undamaged(queue)?;
             return Ok(None);

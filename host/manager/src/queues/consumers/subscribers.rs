@@ -298,7 +298,7 @@ impl Subscribers {
         self.state.lock().all.iter().any(|it| it.id == id)
     }
 
-    fn has_single_active_consumer(&self) -> bool {
+    pub(crate) fn has_single_active_consumer(&self) -> bool {
         let declaration = self.queue.declaration();
         declaration.is_some_and(|it| it.arguments.single_active_consumer)
     }
