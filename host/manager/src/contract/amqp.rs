@@ -151,8 +151,8 @@ fn apply_header(options: &mut PutOptions, name: &str, value: RawValue<'_>) -> Re
 }
 
 /// Returns the AMQP metadata for a copy of a message that a handler or an operator sends. The
-/// `user-id` is removed, because the original publisher does not vouch for the copy. The `BCC`
-/// routing keys are removed too, and so are `CC` keys that dead-lettering has replaced.
+/// `user-id` is removed, because the original publisher does not vouch for the copy. The `CC`
+/// and `BCC` routing keys are kept, unless dead-lettering has replaced them.
 pub(crate) fn forwarded(original: &Publication) -> Publication {
     let properties = original.properties();
     let copy = match properties.user_id {
@@ -162,7 +162,7 @@ pub(crate) fn forwarded(original: &Publication) -> Publication {
             ..properties
         }),
     };
-    without_replaced_keys(copy).without_bcc()
+    without_replaced_keys(copy)
 }
 
 /// Removes `CC` from the copy of a dead letter whose empty `BCC` records that those keys were
@@ -191,7 +191,7 @@ pub fn for_export(stored: &Publication) -> Publication {
 /// Restores the AMQP metadata of an imported message from its export. The export also lists that
 /// metadata as text properties, so those duplicates are removed from `options`.
 pub fn restore(options: &mut PutOptions, exported: &Publication) {
-    let publication = forwarded(exported);
+    let publication = forwarded(exported).without_bcc();
     let derived: BTreeSet<_> = publication.text_properties().into_iter().collect();
     let is_own = |it: &(String, String)| trace_headers::is_ours(&it.0) || !derived.contains(it);
     options.properties.retain(is_own);
