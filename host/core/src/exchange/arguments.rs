@@ -150,7 +150,7 @@ impl Argument {
 
     /// Returns whether a property satisfies the argument. Properties are always text, so the
     /// property `5` satisfies both the number 5 and the text "5". The property `5.0` satisfies
-    /// only the number.
+    /// only the number. A decimal or a timestamp matches the exact text that handlers see for it.
     #[must_use]
     pub fn accepts_text(&self, property: &str) -> bool {
         match self {
@@ -163,10 +163,20 @@ impl Argument {
                     Err(_) => property.parse().ok().and_then(Self::parsed_number),
                 };
                 number.map(Self::untyped) == Some(self.clone().untyped())
+                    || matches!(self, Self::Float(bits) if is_f32_text(*bits, property))
             }
-            Self::Encoded(_) => false,
+            Self::Encoded(_) => self.decoded().is_some_and(|value| {
+                value.text().as_deref() == Some(property)
+                    || matches!(value, FieldValue::Float(bits) if is_f32_text(bits, property))
+            }),
         }
     }
+}
+
+/// Returns whether `text` is how handlers see the 32-bit float that widens to the `f64` in `bits`.
+fn is_f32_text(bits: u64, text: &str) -> bool {
+    text.parse::<f32>()
+        .is_ok_and(|it| f64::from(it).to_bits() == bits && it.to_string() == text)
 }
 
 /// Strips the double quotes from a quoted number, boolean or null, such as `"5"`. Returns `None`

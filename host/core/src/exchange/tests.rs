@@ -290,3 +290,25 @@ fn typed_headers_match_as_on_rabbitmq() {
         assert_eq!(Argument::of_raw(&number.to_raw()), Some(number));
     }
 }
+
+#[test]
+fn a_typed_argument_matches_the_text_that_handlers_see() {
+    let price = FieldValue::Decimal {
+        scale: 2,
+        digits: 1999,
+    };
+    for (value, text, other) in [
+        (price, "19.99", "1999"),
+        (FieldValue::Timestamp(5), "5", "6"),
+        (FieldValue::float(f64::from(0.1_f32)), "0.1", "0.100000001"),
+        (
+            FieldValue::float(f64::from(1e17_f32)),
+            "100000000000000000",
+            "1",
+        ),
+    ] {
+        let argument = Argument::of_field(value);
+        assert!(argument.accepts_text(text), "{text}");
+        assert!(!argument.accepts_text(other), "{other}");
+    }
+}
