@@ -13,6 +13,10 @@ use super::table::TableRef;
 use super::value::{FieldValue, write_string};
 use crate::message::Header;
 use crate::names::QueueName;
+use crate::time::Millis;
+
+/// The longest expiration that RabbitMQ accepts (ten years), in milliseconds.
+pub const MAX_EXPIRATION: Millis = 315_360_000_000;
 
 /// The property that shows the exchange to which a message was published.
 pub const EXCHANGE: &str = "amqp-exchange";
@@ -258,7 +262,9 @@ fn derived(header: &Header, exchange: &str, routing_key: &str) -> Publication {
     let expiration = header
         .expires
         .filter(|end| !end.is_never())
-        .map(|end| end.since(header.put_time).to_string());
+        .map(|end| end.since(header.put_time))
+        .filter(|millis| *millis <= MAX_EXPIRATION)
+        .map(|millis| millis.to_string());
     let timestamp = named(TIMESTAMP).and_then(|seconds| seconds.parse().ok());
     if let (None, Some(text)) = (timestamp, named(TIMESTAMP)) {
         put_header(&mut table, TIMESTAMP, text.as_bytes());

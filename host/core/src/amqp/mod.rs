@@ -16,8 +16,8 @@ mod value;
 
 pub use cursor::Malformed;
 pub use mapping::{
-    EXCHANGE, OWN_EXPIRY, OWN_PRIORITY, ROUTING_KEY, USER_ID, check_settable, correlation_bytes,
-    correlation_text, text_properties,
+    EXCHANGE, MAX_EXPIRATION, OWN_EXPIRY, OWN_PRIORITY, ROUTING_KEY, USER_ID, check_settable,
+    correlation_bytes, correlation_text, text_properties,
 };
 pub use properties::Properties;
 pub use publication::{BCC, CC, DELAY, IDEMPOTENCY_KEY, MAX_ENCODED_PROPERTIES, Publication};

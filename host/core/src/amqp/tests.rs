@@ -302,8 +302,8 @@ proptest! {
 }
 
 #[test]
-fn a_message_that_never_expires_has_no_expiration() {
-    for end in [u64::MAX, u64::MAX - 500] {
+fn a_message_that_lives_over_ten_years_has_no_expiration() {
+    for end in [u64::MAX, u64::MAX - 500, 315_360_005_001] {
         let header = Header {
             expires: Some(Timestamp(end)),
             ..header(None)

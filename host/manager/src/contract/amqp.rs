@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::amqp::names::MAX_AMQP_NAME;
 use oncue_core::amqp::{
-    BCC, CC, DELAY, FieldValue, IDEMPOTENCY_KEY, Properties, Publication, RawValue,
+    BCC, CC, DELAY, FieldValue, IDEMPOTENCY_KEY, MAX_EXPIRATION, Properties, Publication, RawValue,
     correlation_bytes, correlation_text,
 };
 use oncue_core::code::Code;
@@ -21,9 +21,6 @@ use super::trace_headers;
 
 /// The delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
-
-/// The longest expiration that RabbitMQ accepts (ten years), in milliseconds.
-const MAX_EXPIRATION: Millis = 315_360_000_000;
 
 /// The AMQP header name under which consumers receive a text property named [`CC`]. The next
 /// constant does the same for [`BCC`].
