@@ -608,3 +608,16 @@ fn a_copy_keeps_its_bcc_keys_hidden() {
     assert_eq!(for_export(&copy).header("BCC"), None);
     assert_eq!(copy.for_consumer().header("BCC"), None);
 }
+
+#[test]
+fn a_length_limit_of_zero_refuses_a_handlers_message() {
+    let rig = &mut Rig::new();
+    let limit = ("x-max-length", ArgumentValue::Integer(0));
+    let rejects = ("x-overflow", ArgumentValue::Text("reject-publish"));
+    crate::declared::declare(rig, "next", &[limit, rejects]);
+    rig.trigger_plugin("p", &[("grants.put", "next")], &[("rpc", &[])]);
+    rig.put_with("rpc", "m", PutOptions::default());
+    let result = handle(rig, |task, message| task.forward(message, &name("next")));
+    assert!(matches!(result, Err(PortError::QueueFull(_))));
+    assert!(rig.browse("next").is_empty());
+}

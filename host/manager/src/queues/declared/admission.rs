@@ -184,11 +184,12 @@ impl ManagerState {
             return Err(over_share(queue));
         }
         let (arguments, size) = (&declared.declaration.arguments, put.header.size);
-        // `max-depth` enforces a limit on the number of messages.
-        if let (Some(limit), Some(max)) = (&declared.limit, arguments.max_length_bytes)
+        // `max-depth` enforces a limit on the number of messages, but it cannot be 0.
+        if let Some(limit) = &declared.limit
+            && (arguments.max_length_bytes.is_some() || arguments.max_length == Some(0))
             && arguments.rejects_publishes()
         {
-            if size > max {
+            if let Some(max) = arguments.max_length_bytes.filter(|max| size > *max) {
                 return Err(above_byte_limit(queue, size, max));
             }
             let own = earlier.iter().filter(|it| it.queue == queue.name);
