@@ -618,6 +618,6 @@ fn a_length_limit_of_zero_refuses_a_handlers_message() {
     rig.trigger_plugin("p", &[("grants.put", "next")], &[("rpc", &[])]);
     rig.put_with("rpc", "m", PutOptions::default());
     let result = handle(rig, |task, message| task.forward(message, &name("next")));
-    assert!(matches!(result, Err(PortError::QueueFull(_))));
+    assert!(matches!(result, Err(PortError::Full(_))));
     assert!(rig.browse("next").is_empty());
 }
