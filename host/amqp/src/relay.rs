@@ -7,11 +7,12 @@
 
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use oncue_net::listener::Activity;
 use oncue_net::tunnel::Tunnel;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout, timeout_at};
 
 use crate::codec::methods::ConnectionClose;
 use crate::codec::{Frame, Method};
@@ -26,6 +27,18 @@ use crate::{Exception, ReplyCode};
 /// The largest frame that the relay accepts from the host that owns the store. That host's frames
 /// can exceed the negotiated frame size, because a content header cannot be split.
 const OWNER_FRAME_MAX: u32 = 16 << 20;
+
+/// How long a closing relay waits for the owner's last frames.
+const DRAIN_TIME: Duration = Duration::from_secs(1);
+
+/// The number of bytes after which a closing relay stops reading the owner's last frames.
+const DRAIN_BYTES: usize = 64 << 20;
+
+/// How long a client that keeps reading may take to receive the owner's last frames.
+const FLUSH_TIME: Duration = Duration::from_secs(10);
+
+/// How long a client may accept no bytes before a closing relay treats it as stalled.
+const STALL_TIME: Duration = Duration::from_secs(1);
 
 /// The connection state that the relay has learned from the frames that it forwards in one
 /// direction.
@@ -139,19 +152,67 @@ async fn finish(
         Ending::Suspended => owner.hang_up().await,
         Ending::OwnerLost | Ending::Stopping if from_owner.close => client.hang_up().await,
         Ending::OwnerLost => {
+            owner.discard_output();
+            drain(&mut owner, &from_owner, &mut client).await;
             drop(owner);
             client.send(close(
                 "the host that owns the store has changed or is unreachable; connect again",
             ));
-            client.close().await;
+            flush_and_close(client).await;
         }
         Ending::Stopping => {
             // An orderly close keeps the owner from blaming the client's unacknowledged messages.
             owner.send(report_frame(FOLLOWER_STOPPING, "the follower is stopping"));
+            drain(&mut owner, &from_owner, &mut client).await;
             client.send(close("the host is stopping; connect again"));
-            tokio::join!(owner.close(), client.close());
+            tokio::join!(owner.close(), flush_and_close(client));
         }
     }
+}
+
+/// Queues the frames that are still in the tunnel for the client, because the owner has already
+/// removed the no-ack deliveries among them from their queues. Leaves the owner's closing frame in
+/// its input.
+///
+/// This applies no back pressure, because the owner would not wait for a slow client.
+async fn drain(owner: &mut Socket, from_owner: &Seen, client: &mut Socket) {
+    if !from_owner.open_ok || from_owner.malformed {
+        return;
+    }
+    let (deadline, mut total) = (Instant::now() + DRAIN_TIME, 0);
+    while total < DRAIN_BYTES {
+        match Frame::parse(&owner.input, OWNER_FRAME_MAX) {
+            Ok(Some(frame)) => {
+                if matches!(
+                    connection_method(&frame),
+                    Some(Method::ConnectionClose(_) | Method::ConnectionCloseOk)
+                ) {
+                    return;
+                }
+                let size = frame.size();
+                client.send(owner.input.split_to(size));
+                total += size;
+            }
+            Ok(None) => {
+                let Ok(Ok(_)) = timeout_at(deadline, owner.transfer(true)).await else {
+                    return;
+                };
+            }
+            Err(_) => return,
+        }
+    }
+}
+
+/// Closes the client's connection. A client that keeps reading gets more time than on a direct
+/// connection, because the tunnel's buffers add to its backlog.
+async fn flush_and_close(mut client: Socket) {
+    let deadline = Instant::now() + FLUSH_TIME;
+    while !client.is_flushed() && Instant::now() < deadline {
+        let Ok(Ok(_)) = timeout(STALL_TIME, client.transfer(false)).await else {
+            break;
+        };
+    }
+    client.close().await;
 }
 
 /// Returns the frame with which this follower tells the store's owner why the connection
@@ -190,5 +251,48 @@ impl Seen {
             }
         }
         input.split()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt as _, duplex};
+
+    use super::{Ending, FRAME_MAX, Frame, Method, Seen, Socket};
+    use super::{connection_frame, connection_method, finish, report_frame};
+
+    #[tokio::test]
+    async fn frames_in_the_tunnel_reach_the_client_before_the_close() {
+        let bodies = [3_u8, 0, 1, 0, 0, 0, 1, 42, 0xCE].repeat(100);
+        let close_ok = connection_frame(&Method::ConnectionCloseOk);
+        for (ending, last) in [
+            (Ending::Stopping, close_ok.to_vec()),
+            (Ending::OwnerLost, report_frame(320, "stopping").to_vec()),
+            (Ending::OwnerLost, bodies[..5].to_vec()),
+        ] {
+            let ((to_client, client), (to_owner, mut owner)) = (duplex(64), duplex(4_096));
+            owner.write_all(&bodies).await.unwrap();
+            owner.write_all(&last).await.unwrap();
+            owner.shutdown().await.unwrap();
+            let from_owner = Seen {
+                open_ok: true,
+                ..Seen::default()
+            };
+            let relay = tokio::spawn(finish(
+                ending,
+                (Socket::new(Box::new(to_client)), Seen::default()),
+                (Socket::new(Box::new(to_owner)), from_owner),
+            ));
+            let mut client = Socket::new(Box::new(client));
+            client.send(close_ok.clone());
+            while client.transfer(true).await.is_ok() {}
+            relay.await.unwrap();
+
+            let rest = client.input.strip_prefix(bodies.as_slice()).unwrap();
+            let frame = Frame::parse(rest, FRAME_MAX).unwrap().unwrap();
+            assert_eq!(frame.size(), rest.len());
+            let method = connection_method(&frame);
+            assert!(matches!(method, Some(Method::ConnectionClose(it)) if it.reply_code == 320));
+        }
     }
 }

@@ -62,6 +62,12 @@ impl Socket {
             .extend(Some(bytes.into()).filter(|it| !it.is_empty()));
     }
 
+    /// Discards the queued bytes, so that a failing write cannot prevent further reads.
+    pub(crate) fn discard_output(&mut self) {
+        self.unwritten.clear();
+        self.needs_flush = false;
+    }
+
     pub(crate) fn is_flushed(&self) -> bool {
         self.unwritten.is_empty() && !self.needs_flush
     }
