@@ -136,9 +136,23 @@ fn subscribe(shared: &ManagerState, plan: &mut Plan<'_>, plugin: &PluginName, bi
     if plan
         .exchange(&binding.source)
         .is_some_and(|it| it.admits(plugin))
+        && !dead_letters_to_any_queue(shared, binding)
     {
         let _ = shared.plan_binding(plan, binding, &Creator::Manifest(plugin.clone()));
     }
+}
+
+/// Returns whether the binding would let publishers choose any queue for their dead letters. Such a
+/// binding needs the right `put` on `*`, so a manifest cannot add it.
+fn dead_letters_to_any_queue(shared: &ManagerState, binding: &Binding) -> bool {
+    let Destination::Queue(name) = &binding.destination else {
+        return false;
+    };
+    shared.queue_state(name).is_some_and(|queue| {
+        queue
+            .declaration()
+            .is_some_and(|it| it.exchange_for_own_keys() == Some(""))
+    })
 }
 
 fn bindings_of<'a>(table: &'a ExchangeTable, creator: &Creator) -> Vec<&'a Binding> {
@@ -223,6 +237,11 @@ fn why_missing(
                 "the plugin is not among the exchange's subscribers; run \"oncue exchange define \
                  {exchange} --subscribers {current}{plugin}\"{note}"
             )
+        }
+        Some(_) if dead_letters_to_any_queue(shared, binding) => {
+            "publishers could send the queue's dead letters to any queue; declare it with an \
+             x-dead-letter-routing-key, or add the binding with a token that has put on *"
+                .to_owned()
         }
         Some(_) => {
             let creator = Creator::Manifest(plugin.clone());

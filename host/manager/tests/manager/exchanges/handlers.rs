@@ -232,3 +232,29 @@ fn a_manifests_alternate_raises_an_alarm_until_it_is_in_effect() {
     assert_eq!(change(rig, define), Ok(true));
     assert!(rig.alarm("binding-missing").is_none());
 }
+
+#[test]
+fn a_manifest_does_not_bind_a_queue_that_dead_letters_to_any_queue() {
+    let arguments = [
+        ("x-dead-letter-exchange", Text("")),
+        ("x-dead-letter-routing-key", Text("failed")),
+    ];
+    for (count, bound) in [(1, ""), (2, "key")] {
+        let rig = &mut Rig::new();
+        let topic = ExchangeDefinition::new(ExchangeKind::Topic);
+        let plugins = vec![Pattern::new("billing").unwrap()];
+        let define = RoutingChange::Define(exchange("orders"), topic, plugins);
+        assert_eq!(change(rig, define), Ok(true));
+        declared::declare(rig, "in", &arguments[..count]);
+        let mut plugin = update("billing", ready("billing", "1"), &[], &[("in", &[])]);
+        let routing = &mut plugin.definitions.as_mut().unwrap().routing;
+        routing.bindings.push(binding("orders", "in", "key"));
+        rig.update(plugin).unwrap();
+        assert_eq!(keys(rig).join(" "), bound);
+
+        assert_eq!(declared::delete(rig, "in", DeleteIf::default()), Ok(0));
+        declared::declare(rig, "in", &arguments[..count]);
+        assert_eq!(keys(rig).join(" "), bound);
+        assert_eq!(rig.alarm("binding-missing").is_some(), bound.is_empty());
+    }
+}
