@@ -603,7 +603,9 @@ fn a_fifo_queue_stores_the_priority_for_its_backout_queue() {
 fn a_copy_keeps_its_bcc_keys_hidden() {
     let keys = Some(FieldValue::Array(vec!["secret".into()]));
     let sent = Publication::routed("shop", "rpc").unwrap();
-    let (_, copy) = copy_to_next(&mut Rig::new(), sent.with_headers(&[("BCC", keys)]));
+    let rig = &mut Rig::new();
+    rig.define("next", &[]);
+    let (_, copy) = copy_to_next(rig, sent.with_headers(&[("BCC", keys)]));
     assert_eq!(copy.all_routing_keys(), ["rpc", "secret"]);
     assert_eq!(for_export(&copy).header("BCC"), None);
     assert_eq!(copy.for_consumer().header("BCC"), None);
