@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use oncue_core::amqp::{BCC, CC, Publication};
 use oncue_core::canary::canary;
-use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
-use oncue_core::message::{DeadLetter, DeadLetterReason, MAX_PRIORITY, MessageId};
+use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
 use oncue_core::message_limits::truncate_record;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
@@ -17,12 +16,13 @@ use oncue_store::{CommitError, StoreError};
 
 use super::messages::check_takes;
 use super::overflow::Overflowing;
+use super::salvage::{Salvaged, salvage};
 use crate::contract::channel::SenderRights;
 use crate::contract::error::ApiError;
-use crate::contract::port::{PutOptions, PutRequest};
+use crate::contract::port::PutRequest;
+use crate::contract::put;
 use crate::contract::reply::{self, NO_REQUEST, UNTAGGED};
 use crate::contract::transfer::{Batch, Carried};
-use crate::contract::{put, trace_headers};
 use crate::queues::ManagerState;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 use crate::queues::homes::moving;
@@ -51,48 +51,6 @@ impl From<ApiError> for Obstacle {
 /// The prefix for a queue manager name that the sender's access token does not prove. It is used
 /// when recording where a received dead letter came from, as in `orders@unverified.paris`.
 const UNVERIFIED: &str = "unverified.";
-
-/// The extra number of properties, and the extra bytes, that a received message with an invalid
-/// header may keep beyond the usual limits. Queue managers add their own properties in transit, so
-/// a message that was within the limits can arrive above them.
-const SPARE_PROPERTIES: (usize, usize) = (8, 4 << 10);
-
-/// The result of repairing a received message's invalid header: the validation errors, and the
-/// properties that could be kept.
-struct Salvaged {
-    faults: String,
-    properties: Vec<(String, String)>,
-}
-
-/// Repairs invalid put options so that the message can be stored. Returns `None` if the options are
-/// already valid.
-fn salvage(options: &mut PutOptions) -> Option<Salvaged> {
-    trace_headers::clean(&mut options.properties);
-    let faults = Vec::from_iter(put::faults(options).iter().map(ToString::to_string));
-    if faults.is_empty() {
-        return None;
-    }
-    for text in [
-        &mut options.correlation_id,
-        &mut options.group,
-        &mut options.content_type,
-    ] {
-        text.take_if(|text| text.is_empty() || text.len() > put::MAX_TEXT);
-    }
-    options.idempotency_key = put::valid_key(options).map(str::to_owned);
-    options.amqp.take_if(|it| put::is_oversized(it));
-    options.priority = options.priority.map(|it| it.min(MAX_PRIORITY));
-    let mut properties = std::mem::take(&mut options.properties);
-    let mut bytes = 0;
-    properties.retain(|(name, value)| {
-        bytes += name.len() + value.len();
-        !["", envelope::TARGET].contains(&name.as_str())
-            && bytes <= put::MAX_PROPERTY_BYTES + SPARE_PROPERTIES.1
-    });
-    properties.truncate(put::MAX_PROPERTIES + SPARE_PROPERTIES.0);
-    let faults = faults.join("; ");
-    Some(Salvaged { faults, properties })
-}
 
 /// Converts a batch of messages from another queue manager into puts on local queues.
 pub(super) struct Arrivals<'a> {

@@ -42,6 +42,7 @@ mod repeatable;
 mod repeats;
 mod resend;
 mod retry;
+mod salvage;
 mod search;
 mod state;
 mod targets;
