@@ -4,22 +4,21 @@
 //! Messages are dropped by the lower bound and admitted by the upper bound. If the bounds disagree
 //! about the limit, the ready messages of a short queue are read and measured.
 
+mod drop_head;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use oncue_core::declared::{Arguments, DeathReason, Length};
-use oncue_core::definition::Delivery;
-use oncue_core::message::{Message, Sequence};
+use oncue_core::declared::{Arguments, Length};
+use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{OwnerId, Put};
-use oncue_store::{Browse, Select, Take};
+use oncue_core::unit_of_work::Put;
+use oncue_store::Browse;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::losses::Loss;
 use super::tally::Tally;
-use super::{CLAIM_STEP, Discard};
 use crate::queues::{ManagerState, QueueState};
 
 /// How long a queue may exceed its length limit while its consumers have room for the extra
@@ -401,159 +400,5 @@ impl ManagerState {
         if arguments.excess(Length::default().with(size), 0) == 0 {
             self.refused_for_room(&queue.name);
         }
-    }
-
-    /// Returns an upper bound for the number and total size of a queue's ready messages. Returns
-    /// `None` unless the queue enforces a length limit by dropping messages (`drop-head`).
-    pub(super) fn droppable(&self, queue: &QueueState) -> Option<Length> {
-        let declared = queue.declared.as_ref()?;
-        let (limit, arguments) = (declared.limit.as_ref()?, &declared.declaration.arguments);
-        if arguments.rejects_publishes() {
-            return None;
-        }
-        let unacked = self.demand(queue).unacked;
-        let gauge = limit.gauge.lock();
-        let (ready, others) = (gauge.at_most(unacked), gauge.others(unacked));
-        drop(gauge);
-        if others == 0 || arguments.max_length_bytes.is_none() {
-            return Some(ready);
-        }
-        Some(self.measure(queue, ready).unwrap_or(ready))
-    }
-
-    /// Returns a lower bound for the number and total size of a queue's ready messages.
-    ///
-    /// `unacked` is an earlier count of the unacknowledged messages, and `settled` is the value of
-    /// [`Gauge::settled`] at that time. If that counter has changed since, `unacked` is outdated
-    /// and is ignored.
-    fn certain_length(
-        &self,
-        queue: &QueueState,
-        (limit, arguments): (&Limit, &Arguments),
-        (mut unacked, settled): (Length, u64),
-    ) -> Length {
-        let gauge = limit.gauge.lock();
-        if gauge.settled != settled {
-            unacked = Length::default();
-        }
-        let (at_least, at_most) = (gauge.at_least(unacked), gauge.at_most(unacked));
-        drop(gauge);
-        if arguments.excess(at_most, 0) == 0 {
-            return at_least;
-        }
-        let at_least = self.without_damaged(queue, at_least);
-        // The gauge counts an expired message as ready until the scheduler has claimed it.
-        let may_have_expired = || self.store.next_due().is_some_and(|due| due <= self.now());
-        // Each read of a damaged message logs a warning.
-        let is_intact = || self.store.damaged_messages(&queue.name) == 0;
-        let is_in_doubt = match arguments.excess(at_least, 0) {
-            0 => arguments.max_length_bytes.is_some() && is_intact(),
-            _ => may_have_expired(),
-        };
-        if is_in_doubt {
-            return self.measure(queue, at_most).unwrap_or(at_least);
-        }
-        at_least
-    }
-
-    /// Subtracts a queue's damaged messages from its length. They cannot be discarded, so intact
-    /// messages would be discarded in their place. Their size is unknown, so it is estimated high.
-    fn without_damaged(&self, queue: &QueueState, ready: Length) -> Length {
-        let damaged = self.store.damaged_messages(&queue.name);
-        let bytes = damaged.saturating_mul(queue.attributes.load().max_message_length);
-        Length {
-            messages: ready.messages.saturating_sub(damaged),
-            bytes: ready.bytes.saturating_sub(bytes),
-        }
-    }
-
-    /// Enforces a `drop-head` length limit, by claiming the excess messages at the front of the
-    /// queue for the scheduler to discard. Returns true if the queue is still too long and must be
-    /// checked again.
-    pub(crate) fn drop_head(&self, queue: &Arc<QueueState>) -> bool {
-        self.drop_head_until(queue, QueueState::is_deleting)
-    }
-
-    /// Works like [`Self::drop_head`], but also on a queue that is being deleted. Claims no more
-    /// messages once `must_stop` returns true.
-    pub(crate) fn drop_head_until(
-        &self,
-        queue: &Arc<QueueState>,
-        must_stop: fn(&QueueState) -> bool,
-    ) -> bool {
-        let Some(declared) = &queue.declared else {
-            return false;
-        };
-        let arguments = &declared.declaration.arguments;
-        let limit = declared.limit.as_ref();
-        let Some(limit) = limit.filter(|_| !arguments.rejects_publishes()) else {
-            return false;
-        };
-        let mut redriven = limit.dropping.lock();
-        // The store reports each take before it returns, so the next round sees the new length.
-        let (mut claimed, mut settled) = (Length::default(), 0);
-        let (owner, mut is_served) = (self.new_owner(), false);
-        while !must_stop(queue) && !queue.is_gone() {
-            let latest = limit.gauge.lock().settled;
-            if std::mem::replace(&mut settled, latest) != latest {
-                claimed = Length::default();
-            }
-            let (mut demand, now) = (self.demand(queue), self.now());
-            if self.is_served_by_handler(queue) {
-                // A handler has no prefetch limit, so only the grace period bounds the excess.
-                demand.credit = u64::MAX;
-            }
-            demand.unacked.messages += claimed.messages;
-            demand.unacked.bytes += claimed.bytes;
-            let held = (demand.unacked, settled);
-            let ready = self.certain_length(queue, (limit.as_ref(), arguments), held);
-            let credit = (limit.gauge.lock()).excuse(arguments, ready, demand.credit, now);
-            let excess = arguments.excess(ready, credit);
-            if excess == 0 || self.declared.is_backlog_full(DeathReason::MaxLength) {
-                return arguments.excess(ready, 0) > 0;
-            }
-            // Waiting consumers get the oldest messages, even if the dispatcher has not run yet.
-            if !std::mem::replace(&mut is_served, true) {
-                self.serve_consumers(&queue.name);
-                continue;
-            }
-            let taken = self.store.take(&Take {
-                queue: queue.name.clone(),
-                owner,
-                select: Select::Next,
-                max: usize::try_from(excess).map_or(CLAIM_STEP, |it| it.min(CLAIM_STEP)),
-                fifo: queue.is_quorum() || queue.attributes.load().delivery == Delivery::Fifo,
-                skip_suspects: true,
-                now,
-            });
-            // After an error, the periodic check of all queues tries again.
-            let Some(taken) = taken.ok().filter(|it| !it.is_empty()) else {
-                break;
-            };
-            claimed = (taken.iter()).fold(claimed, |length, it| length.with(it.header.size));
-            for message in &taken {
-                if redriven.remove(&message.header.id.sequence) {
-                    self.declared.losses.note(&queue.name, Loss::Redriven, now);
-                } else if demand.is_limited_by_memory && arguments.dead_letter_exchange.is_none() {
-                    self.declared.losses.note(&queue.name, Loss::Unsent, now);
-                } else {
-                    self.note_if_unhandled(queue);
-                }
-            }
-            self.discard_overflow(queue, owner, taken);
-        }
-        false
-    }
-
-    /// Passes the messages that a length limit has pushed out to the scheduler, which removes them.
-    fn discard_overflow(&self, queue: &Arc<QueueState>, owner: OwnerId, taken: Vec<Message>) {
-        let discards = taken.into_iter().map(|message| Discard {
-            queue: Arc::clone(queue),
-            owner,
-            message,
-            reason: DeathReason::MaxLength,
-        });
-        self.declared.add_to_backlog(discards);
-        self.inbox.wake_loop();
     }
 }
