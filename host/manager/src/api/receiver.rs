@@ -20,10 +20,11 @@ use crate::contract::consumer::{
 use crate::contract::error::ApiError;
 use crate::contract::routing::{Publish, Published, Routed};
 use crate::queues::Phase;
+use crate::queues::consumers::consumer::Consumer;
 use crate::queues::consumers::held::Held;
 use crate::queues::consumers::mailbox::{Mail, Mailbox};
 use crate::queues::consumers::settlement::Settlement;
-use crate::queues::consumers::subscribers::{Consumer, Handover, Subscribers};
+use crate::queues::consumers::subscribers::{Handover, Subscribers};
 use crate::queues::consumers::verdict::Verdict;
 use crate::queues::declared::{DeletionCause, show_own_expiry};
 

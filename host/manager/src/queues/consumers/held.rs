@@ -8,8 +8,9 @@ use oncue_core::message::{Attempts, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::trace::{self, TraceContext};
 
+use super::consumer::Consumer;
 use super::redeliveries::Past;
-use super::subscribers::{Consumer, Subscribers};
+use super::subscribers::Subscribers;
 use crate::observe::history::Entry;
 use crate::observe::traces::consumer::ConsumerAction;
 use crate::queues::ManagerState;

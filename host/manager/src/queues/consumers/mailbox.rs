@@ -15,8 +15,8 @@ use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
 use super::budget::Account;
+use super::consumer::Consumer;
 use super::held::{HELD_BYTES, Held};
-use super::subscribers::Consumer;
 use crate::contract::consumer::{Client, ConsumerEvent, ConsumerId, ConsumerState, Spawner};
 
 /// The size of the buffer for messages that wait to be sent to one client, in bytes. It limits how

@@ -7,6 +7,7 @@
 //! store.
 
 mod budget;
+pub(crate) mod consumer;
 mod dispatch;
 pub(crate) mod held;
 pub(crate) mod mailbox;

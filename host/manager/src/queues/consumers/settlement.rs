@@ -17,9 +17,10 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::Commit;
 
+use super::consumer::{Consumer, ConsumerPause};
 use super::held::Held;
 use super::mailbox::Mailbox;
-use super::subscribers::{Consumer, ConsumerPause, Handover, Subscribers};
+use super::subscribers::{Handover, Subscribers};
 use super::verdict::{Verdict, decide, keep_rejected};
 use crate::contract::consumer::ConsumerEvent;
 use crate::contract::error::ApiError;

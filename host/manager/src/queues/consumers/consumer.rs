@@ -1,0 +1,82 @@
+//! One subscription and its prefetch credit.
+//!
+//! This module does not add, remove or choose consumers. The queue's [`Subscribers`] does that.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+
+use oncue_core::canary::canary;
+use oncue_core::time::Timestamp;
+
+use super::mailbox::Mailbox;
+use super::subscribers::Subscribers;
+use crate::contract::consumer::ConsumerId;
+
+/// One subscription.
+pub(crate) struct Consumer {
+    pub(crate) id: ConsumerId,
+    pub(crate) subscribers: Arc<Subscribers>,
+    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) tag: String,
+    pub(crate) auto_ack: bool,
+    pub(super) exclusive: bool,
+    pub(super) priority: i32,
+    pub(super) since: Timestamp,
+    pub(super) prefetch: AtomicU32,
+    pub(super) unacked: AtomicU32,
+    /// The number of [`ConsumerPause`] guards.
+    pub(super) pauses: AtomicU32,
+    pub(crate) delivered: AtomicU64,
+}
+
+impl Consumer {
+    /// Returns how many more messages the consumer may receive before it reaches its prefetch
+    /// limit. Returns `None` if it has reached the limit, and `Some(u64::MAX)` if no limit applies.
+    /// A consumer has no credit during a [`ConsumerPause`].
+    pub(super) fn credit(&self) -> Option<u64> {
+        if self.pauses.load(Ordering::SeqCst) > 0 {
+            return None;
+        }
+        let prefetch = self.prefetch.load(Ordering::SeqCst);
+        if prefetch == 0 || self.auto_ack || canary("prefetch-ignored") {
+            return Some(u64::MAX);
+        }
+        let credit = prefetch.saturating_sub(self.unacked.load(Ordering::SeqCst));
+        (credit > 0).then_some(credit.into())
+    }
+
+    /// Returns whether no other consumer can receive the queue's messages at the same time.
+    pub(crate) fn excludes_others(&self) -> bool {
+        self.exclusive || self.subscribers.has_single_active_consumer()
+    }
+
+    /// Raises the prefetch limit. A lower limit is ignored, and 0 means no limit.
+    pub(crate) fn raise_prefetch(&self, prefetch: u32) {
+        let current = self.prefetch.load(Ordering::SeqCst);
+        if current != 0 && (prefetch == 0 || prefetch > current) {
+            self.prefetch.store(prefetch, Ordering::SeqCst);
+        }
+    }
+}
+
+/// A guard that pauses deliveries to one consumer while a message that it returned is committed, so
+/// that later messages do not overtake that message. The queue's other consumers are not paused.
+/// The owner must dispatch the queue after dropping the guard.
+pub(super) struct ConsumerPause(Arc<Consumer>);
+
+impl ConsumerPause {
+    pub(super) fn begin(consumer: &Arc<Consumer>) -> Self {
+        consumer.pauses.fetch_add(1, Ordering::SeqCst);
+        Self(Arc::clone(consumer))
+    }
+
+    pub(super) fn subscribers(&self) -> &Arc<Subscribers> {
+        &self.0.subscribers
+    }
+}
+
+impl Drop for ConsumerPause {
+    fn drop(&mut self) {
+        self.0.pauses.fetch_sub(1, Ordering::SeqCst);
+    }
+}
