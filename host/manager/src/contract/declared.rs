@@ -148,6 +148,9 @@ pub(crate) enum Loss {
     Unsent,
     /// The message expired, or was dropped by the length limit, on a queue that has a handler.
     Unhandled,
+    /// The message expired or was pushed out, possibly only because the queue ordered a batch of
+    /// messages by priority before it delivered or dropped any of them.
+    Reordered,
     /// A durable auto-delete queue was deleted, because its last consumer lost its connection.
     AutoDeleted,
     /// A durable queue was deleted by `x-expires`.

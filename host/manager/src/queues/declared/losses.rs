@@ -47,6 +47,10 @@ impl Loss {
                 "the message expired or exceeded the length limit before the queue's handler \
                  could process it"
             }
+            Self::Reordered => {
+                "the message expired or exceeded the length limit, possibly because messages that \
+                 arrived together were reordered by priority"
+            }
             Self::AutoDeleted => {
                 "the queue was auto-deleted when its last consumer lost its connection"
             }
@@ -82,6 +86,7 @@ impl Loss {
                 "check whether the handler is paused, slow or failing, or declare the queue with \
                  higher limits or a dead-letter exchange"
             }
+            Self::Reordered => "declare the queue with higher limits or a dead-letter exchange",
             Self::AutoDeleted => "declare the queue without auto-delete",
             Self::QueueExpired => "declare the queue without x-expires, or with a longer one",
             Self::DeliveryLimit => {

@@ -426,6 +426,8 @@ impl ManagerState {
             self.declared
                 .losses
                 .note(&queue.name, Loss::Unsent, self.now());
+        } else if self.may_be_overtaken(&queue, &due.message.header) {
+            (self.declared.losses).note(&queue.name, Loss::Reordered, self.now());
         } else {
             self.note_if_unhandled(&queue);
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oncue_core::declared::DeathReason;
-use oncue_core::message::Message;
+use oncue_core::message::{Header, Message};
 use oncue_store::Browse;
 
 use super::admission::{DELIVERY_TTL, IMMEDIATE_TTL};
@@ -40,11 +40,23 @@ impl ManagerState {
     /// Returns whether a message would have gone to the queue's dead-letter exchange, had its time
     /// to live not been extended. Such a message expires within [`DELIVERY_TTL`].
     pub(crate) fn is_overdue(&self, queue: &QueueState, message: &Message) -> bool {
-        let header = &message.header;
-        if !queue.has_dead_letter_exchange()
-            || message.dead_letter.is_some()
-            || header.expires != Some(header.put_time.after(DELIVERY_TTL))
-        {
+        queue.has_dead_letter_exchange()
+            && message.dead_letter.is_none()
+            && self.is_extended_and_unsent(queue, &message.header)
+    }
+
+    /// Returns whether an expired message may have lost its waiting consumer to a message of higher
+    /// priority, on a queue that has neither a dead-letter exchange nor a handler.
+    pub(super) fn may_be_overtaken(&self, queue: &QueueState, header: &Header) -> bool {
+        (queue.declaration()).is_some_and(|it| header.priority < it.priority(u8::MAX))
+            && !queue.has_dead_letter_exchange()
+            && queue.attributes.load().process.is_none()
+            && self.is_extended_and_unsent(queue, header)
+    }
+
+    /// Returns whether a message was never delivered although its time to live was extended.
+    fn is_extended_and_unsent(&self, queue: &QueueState, header: &Header) -> bool {
+        if header.expires != Some(header.put_time.after(DELIVERY_TTL)) {
             return false;
         }
         let limits = [

@@ -11,7 +11,7 @@ use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::routing::{Publish, Published};
 use oncue_store::{Select, Store, Take};
 
-use super::{TO_DEFAULT, bind_to_fanout, dead_letters_to, declare, discarded};
+use super::{TO_DEFAULT, bind_to_fanout, dead_letters_to, declare, discarded, loss};
 use crate::rig::Rig;
 use crate::values::{name, request};
 
@@ -233,5 +233,24 @@ fn a_refusal_at_a_declared_limit_raises_queue_full_until_there_is_room() {
         rig.advance(60_000);
         rig.advance(2_000);
         assert!(rig.alarm("queue-full").is_none(), "{limit}");
+    }
+}
+
+#[test]
+fn dropping_a_high_priority_for_an_earlier_overflow_raises_an_alarm() {
+    for last in [0, 5] {
+        let mut rig = Rig::new();
+        let limit = ("x-max-length-bytes", Integer(1_000));
+        declare(&mut rig, "q", &[limit, ("x-max-priority", Integer(5))]);
+        let puts = [(900, 0), (200, 0), (10, last)].map(|(size, priority)| {
+            let options = PutOptions {
+                priority: Some(priority),
+                ..PutOptions::default()
+            };
+            request("q", &"x".repeat(size), options)
+        });
+        rig.put_all(Vec::from(puts)).unwrap();
+        rig.advance(2_000);
+        assert_eq!(loss(&mut rig).is_some(), last > 0);
     }
 }

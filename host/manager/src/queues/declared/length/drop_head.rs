@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use oncue_core::declared::{Arguments, DeathReason, Length};
 use oncue_core::definition::Delivery;
-use oncue_core::message::Message;
+use oncue_core::message::{Header, Message};
 use oncue_core::unit_of_work::OwnerId;
 use oncue_store::{Select, Take};
 
@@ -14,6 +14,35 @@ use super::Limit;
 use crate::queues::declared::losses::Loss;
 use crate::queues::declared::{CLAIM_STEP, Discard};
 use crate::queues::{ManagerState, QueueState};
+
+/// Counts the messages that one pass drops ahead of a message of lower priority. They might have
+/// fitted if the limit had been enforced after each message of a batch.
+#[derive(Default)]
+struct PriorityRun {
+    priority: u8,
+    messages: u64,
+}
+
+impl PriorityRun {
+    /// Records a dropped message. Returns the length of the run of higher priority that it ends.
+    fn push(&mut self, header: &Header) -> Option<u64> {
+        let ended = (header.priority < self.priority).then(|| std::mem::take(&mut self.messages));
+        self.priority = header.priority;
+        self.messages += 1;
+        ended
+    }
+}
+
+impl QueueState {
+    /// Returns whether a byte limit drops messages in priority order, and neither a dead-letter
+    /// exchange nor the alarm for handlers accounts for them.
+    fn drops_by_priority(&self, arguments: &Arguments) -> bool {
+        arguments.max_length_bytes.is_some()
+            && arguments.max_priority.is_some_and(|max| max > 0)
+            && !self.has_dead_letter_exchange()
+            && self.attributes.load().process.is_none()
+    }
+}
 
 impl ManagerState {
     /// Returns an upper bound for the number and total size of a queue's ready messages. Returns
@@ -106,6 +135,7 @@ impl ManagerState {
         // The store reports each take before it returns, so the next round sees the new length.
         let (mut claimed, mut settled) = (Length::default(), 0);
         let (owner, mut is_served) = (self.new_owner(), false);
+        let mut run = PriorityRun::default();
         while !must_stop(queue) && !queue.is_gone() {
             let latest = limit.gauge.lock().settled;
             if std::mem::replace(&mut settled, latest) != latest {
@@ -149,6 +179,10 @@ impl ManagerState {
                     self.declared.losses.note(&queue.name, Loss::Redriven, now);
                 } else if demand.is_limited_by_memory && arguments.dead_letter_exchange.is_none() {
                     self.declared.losses.note(&queue.name, Loss::Unsent, now);
+                } else if queue.drops_by_priority(arguments)
+                    && let Some(count) = run.push(&message.header)
+                {
+                    (self.declared.losses).note_many(&queue.name, count, Loss::Reordered, now);
                 } else {
                     self.note_if_unhandled(queue);
                 }
