@@ -660,3 +660,19 @@ fn a_quorum_queue_expires_a_whole_period_after_its_last_delivery_is_settled() {
     let flows = rig.handle.queues().flows();
     assert!(flows.iter().all(|it| it.queue.as_str() != "in"));
 }
+
+#[test]
+fn a_message_that_expires_after_it_was_overtaken_raises_an_alarm() {
+    let mut rig = declared(&[
+        ("x-max-priority", ArgumentValue::Integer(5)),
+        ("x-message-ttl", ArgumentValue::Integer(0)),
+    ]);
+    let mut receiver = subscribed(&mut rig, request(1));
+    let (mut low, mut high) = (plain("in", "a"), plain("in", "b"));
+    (low.options.priority, high.options.priority) = (Some(0), Some(5));
+    rig.put_all(vec![low, high]).unwrap();
+    assert_eq!(deliveries(&mut rig, &mut receiver).len(), 1);
+    rig.advance(2_000);
+    rig.advance(2_000);
+    assert!(rig.alarm("messages-dropped").is_some());
+}
