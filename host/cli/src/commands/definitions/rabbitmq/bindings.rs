@@ -6,6 +6,11 @@ use oncue_core::names::QueueName;
 
 use super::{Import, Skipped, check_arguments, check_texts, exchange_name, fields, text};
 
+/// Returns whether a value is the text that RabbitMQ exports in place of a binary string.
+fn is_binary(value: &Raw) -> bool {
+    matches!(value, Raw::Text(text) if text.starts_with("Not UTF-8, base64 is: "))
+}
+
 impl Import {
     /// Adds a binding to the import. If one of its exchanges is neither in the file nor `built_in`,
     /// the binding goes into `skipped` instead. It can still be imported later if the host has that
@@ -79,6 +84,14 @@ impl Import {
             }
         };
         check_arguments(entry)?;
+        if fields(entry, "arguments")
+            .iter()
+            .any(|(_, value)| is_binary(value))
+        {
+            let reason = "an argument of this binding is not UTF-8, so the export does not have \
+                its exact value; have the client create this binding";
+            return Err(reason.to_owned());
+        }
         // RabbitMQ exports both an argument without a value and this text as "undefined".
         let exact =
             |value: &Raw| Argument::of_raw(value).filter(|_| *value != Raw::text("undefined"));

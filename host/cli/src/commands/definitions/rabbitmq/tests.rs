@@ -138,3 +138,13 @@ fn a_queue_argument_without_its_prefix_is_reported() {
     assert_eq!(skipped, ["expires"]);
     assert_eq!(import.topology.declared.len(), 1);
 }
+
+#[test]
+fn a_binding_with_a_binary_argument_is_skipped() {
+    let file = r#"{"queues": [{"name": "q"}], "bindings": [{"source": "amq.headers",
+        "destination": "q", "arguments": {"id": "Not UTF-8, base64 is: /w=="}}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    let import = convert(&file, None).expect("an import");
+    assert_eq!(import.skipped.len(), 1);
+    assert!(import.topology.bindings.is_empty());
+}
