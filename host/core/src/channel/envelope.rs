@@ -3,7 +3,7 @@
 
 use crate::message::Header;
 use crate::names::QueueName;
-use crate::time::Timestamp;
+use crate::time::{Millis, Timestamp};
 use crate::unit_of_work::Put;
 
 /// The name of the message property that holds the destination queue of a message sent to another
@@ -16,6 +16,7 @@ const DELAY: &str = "oncue-transmit-delay";
 const KEY: &str = "oncue-transmit-key";
 const STRAY: &str = "oncue-transmit-stray";
 const RECORD: &str = "oncue-transmit-record";
+const TTL: &str = "oncue-transmit-ttl";
 
 /// The routing data that a message carries while it is on a transmission queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub struct Envelope {
     /// The destination, as `QUEUE@MANAGER`.
     pub to: QueueName,
     pub due: Option<Timestamp>,
+    /// A time to live that starts at the destination. See [`defer_expiry`].
+    pub ttl: Option<Millis>,
     /// The idempotency key, if the destination should check it too.
     pub key: Option<String>,
     /// Whether the message is being forwarded because it was stored on the wrong queue manager. The
@@ -47,6 +50,15 @@ pub fn seal(put: &mut Put, to: &QueueName) {
         header
             .properties
             .extend(value.map(|value| (name.to_owned(), value)));
+    }
+}
+
+/// Moves a sealed put's time to live into its envelope, so that it starts at the destination.
+pub fn defer_expiry(put: &mut Put) {
+    let header = &mut put.header;
+    if let Some(expires) = header.expires.take() {
+        let ttl = expires.since(header.put_time).to_string();
+        header.properties.push((TTL.to_owned(), ttl));
     }
 }
 
@@ -105,12 +117,14 @@ pub fn open(header: &mut Header) -> Option<Envelope> {
     let mut envelope = Envelope {
         to: parts.next()?.1.parse().ok()?,
         due: None,
+        ttl: None,
         key: None,
         is_stray: false,
     };
     for (name, value) in parts {
         match name.as_str() {
             KEY => envelope.key = Some(value),
+            TTL => envelope.ttl = value.parse().ok(),
             STRAY => envelope.is_stray = true,
             GROUP => header.group = Some(value),
             DELAY => envelope.due = value.parse().ok().map(|delay| header.put_time.after(delay)),

@@ -18,6 +18,7 @@ use super::messages::check_takes;
 use super::overflow::Overflowing;
 use super::salvage::{Salvaged, salvage};
 use crate::contract::channel::SenderRights;
+use crate::contract::death_history;
 use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
@@ -151,7 +152,17 @@ impl<'a> Arrivals<'a> {
         let (id, by) = (shared.store.next_id(), format!("channel/{}", self.from));
         let mut put = put::build(request, &QueueAttributes::default(), now, id, Some(by))?;
         put.header.put_time = Timestamp(now.0.saturating_sub(carried.age));
-        put.header.expires = carried.expiry.map(|left| now.after(left));
+        // A relay measures the time to live from the put time, but an idempotency key must be
+        // checked against the time of the original put.
+        if carried.ttl.is_some() && carried.key.is_none() {
+            put.header.put_time = now;
+        }
+        put.header.expires = carried.expiry.or(carried.ttl).map(|left| now.after(left));
+        if let Some(branches) = carried.branches {
+            death_history::adopt(&mut put.header, branches, |it| {
+                shared.name_here(it, self.from)
+            });
+        }
         put.header.hop_count = carried.hop_count;
         put.header.persistent = carried.persistent;
         let delay = carried.delay.filter(|left| *left > 0);

@@ -9,6 +9,7 @@ pub mod command;
 pub mod consumer;
 pub mod database;
 pub mod database_command;
+pub(crate) mod death_history;
 pub mod declared;
 pub mod definition_set;
 pub mod error;

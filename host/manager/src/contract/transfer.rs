@@ -16,6 +16,7 @@ use oncue_core::unit_of_work::IdempotencyKey;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::death_history::{branch_count, has_history};
 use super::home::{HomeAnswer, HomeRequest, MoveStep};
 use super::link::{WireError, decode, encode};
 use super::port::PutOptions;
@@ -172,6 +173,13 @@ pub struct Carried {
     /// The exchange, routing key and AMQP properties of a published message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amqp: Option<Publication>,
+    /// A time to live that starts on arrival. It replaces `expiry` for an AMQP `expiration`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<Millis>,
+    /// The branch count of a message that a dead-letter exchange republished. Its presence means
+    /// that a queue manager, not a client, wrote the `x-death` header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub branches: Option<usize>,
 }
 
 /// An idempotency key that is transferred when its queue moves to another manager.
@@ -212,6 +220,7 @@ impl Carried {
         // The receiver would count the host's property toward the limits of the message.
         header.restore_own_priority();
         header.properties.retain(|(name, _)| name != OWN_EXPIRY);
+        let branches = has_history(&header).then(|| branch_count(&header));
         Self {
             to: envelope.to.clone(),
             id: header.id,
@@ -232,6 +241,8 @@ impl Carried {
             is_stray: envelope.is_stray,
             dead_letter: None,
             amqp: header.amqp,
+            ttl: envelope.ttl,
+            branches,
         }
     }
 

@@ -14,6 +14,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put};
 use oncue_store::StoreError;
 
 use super::{ManagerState, QueueState};
+use crate::contract::amqp::own_expiry;
 use crate::contract::error::{Advice, ApiError, Suggestion};
 use crate::contract::port::PutOptions;
 use crate::contract::put::valid_key;
@@ -119,6 +120,11 @@ impl Route {
         put.queue = self.queue.name.clone();
         if let Some(to) = self.remote() {
             envelope::seal(put, to);
+            // An AMQP message must expire on its queue, which may have a dead-letter exchange.
+            let expiration = put.header.amqp.as_ref().and_then(own_expiry);
+            if expiration.is_some() && put.dead_letter.is_none() {
+                envelope::defer_expiry(put);
+            }
             if self.attributes.home.is_some() {
                 envelope::enclose_key(put);
             }

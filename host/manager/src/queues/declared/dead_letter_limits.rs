@@ -8,23 +8,20 @@ use oncue_core::unit_of_work::Put;
 
 use super::Reservations;
 use super::tally::Tally;
+use crate::contract::death_history::{BRANCHES, branch_count};
 use crate::queues::ManagerState;
 use crate::queues::route::Route;
 
 /// The most branches into which repeated dead-lettering may split one message.
 const MAX_BRANCHES: usize = 100;
 
-/// The marker that precedes the branch count in a dead letter's `put-by` field (see
-/// [`branches_of`]). The count is kept in that field because no client can set it.
-const BRANCHES: &str = " branches=";
-
 /// Returns a message's branch count, which measures how much repeated dead-lettering has multiplied
 /// the message. The count restarts at 1 when a consumer rejects the message.
 pub(super) fn branches_of(header: &Header, reason: DeathReason) -> usize {
-    let by = header.put_by.as_deref();
-    let by = by.filter(|_| reason != DeathReason::Rejected);
-    let count = by.and_then(|it| it.rsplit_once(BRANCHES)?.1.parse().ok());
-    count.unwrap_or(1)
+    if reason == DeathReason::Rejected {
+        return 1;
+    }
+    branch_count(header)
 }
 
 impl ManagerState {

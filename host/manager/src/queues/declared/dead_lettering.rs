@@ -18,13 +18,10 @@ use super::dead_letter_limits::branches_of;
 use super::losses::Loss;
 use super::tally::Tally;
 use super::{Admission, DeclaredQueue, Reservations};
+use crate::contract::death_history::{PUT_BY_QUEUE, has_history};
 use crate::contract::error::ApiError;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES};
 use crate::queues::{ManagerState, QueueState};
-
-/// The prefix of a dead letter's `put-by`, which names the queue that it left. No client can set
-/// that field, so it proves that the `x-death` header is genuine.
-const PUT_BY_QUEUE: &str = "queue/";
 
 /// The maximum length of a chain of full queues that each reject and dead-letter the same message
 /// under `reject-publish-dlx`. Each queue in the chain may multiply the work for a single publish.
@@ -48,8 +45,7 @@ impl ManagerState {
     /// Returns how often consumers of quorum queues have rejected a dead letter, according to its
     /// `x-death` header. Queues that no longer exist here are not counted.
     pub(crate) fn quorum_rejections(&self, header: &Header) -> u32 {
-        let is_genuine = (header.put_by.as_ref()).is_some_and(|by| by.starts_with(PUT_BY_QUEUE));
-        let letter = header.amqp.as_ref().filter(|_| is_genuine);
+        let letter = header.amqp.as_ref().filter(|_| has_history(header));
         let Some(FieldValue::Array(history)) = letter.and_then(|it| it.header("x-death")) else {
             return 0;
         };
@@ -269,7 +265,7 @@ impl ManagerState {
             queue: &queue.name.to_amqp(),
             reason,
             time: self.wall(),
-            has_history: (header.put_by.as_ref()).is_some_and(|by| by.starts_with(PUT_BY_QUEUE)),
+            has_history: has_history(&header),
         };
         header.restore_own_priority();
         let original = Publication::of(&header, &queue.name);
@@ -287,7 +283,11 @@ impl ManagerState {
         queues.retain(|to| {
             // Publishers choose the routing key, and must not reach the manager's queues with it.
             let is_forbidden = to.is_reserved() && arguments.dead_letter_routing_key.is_none();
-            let would_cycle = letter.would_cycle(&to.to_amqp());
+            // The history names a queue that has a home without its manager.
+            let would_cycle = letter.would_cycle(&to.to_amqp())
+                || (to.is_remote()
+                    && self.has_home(&to.local())
+                    && letter.would_cycle(&to.local().to_amqp()));
             // The queue that is discarding the message does not miss a copy of it.
             *has_cycle |= would_cycle && *to != queue.name;
             !(would_cycle || (is_forbidden && exchange.is_default()))

@@ -234,6 +234,7 @@ impl Mover {
         envelope::keep_correlation(&mut message.header);
         self.shared.qualify_reply_address(&mut message.header);
         let envelope = Envelope {
+            ttl: None,
             to: self.queue.clone(),
             due,
             key: None,

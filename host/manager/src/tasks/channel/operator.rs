@@ -177,8 +177,10 @@ impl Sender<'_> {
                 id = message.header.id
             );
             let mut record = self.record_for(message, reason, detail);
-            // A dead letter keeps its envelope, which holds its original record.
+            // A dead letter keeps its envelope, which holds its original record. So does a message
+            // whose time to live has not started.
             if envelope::record(&put.header).is_none()
+                && envelope::open(&mut put.header.clone()).is_none_or(|it| it.ttl.is_none())
                 && let Some(opened) = envelope::open(&mut put.header)
             {
                 record.queue = opened.to;

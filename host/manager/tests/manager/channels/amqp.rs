@@ -1,8 +1,9 @@
 //! AMQP properties on their way through a channel, a restart, a redrive and a backup.
 
-use oncue_core::amqp::{FieldValue, Publication};
+use oncue_core::amqp::{FieldValue, Properties, Publication};
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::message::DeadLetterReason;
+use oncue_manager::contract::amqp::options_of;
 use oncue_manager::contract::link::decode;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::status::VisibleQueues;
@@ -147,4 +148,50 @@ fn a_sender_cannot_store_routing_keys_of_queues_that_it_may_not_transfer_to() {
         let arrived = only_header(&berlin.rig, "orders").amqp.unwrap();
         assert_eq!(arrived.all_routing_keys(), stored);
     }
+}
+
+fn declare_delay(site: &mut Site, queue: &str, next: &str) {
+    let arguments = [
+        ("x-message-ttl", Integer(5_000)),
+        ("x-dead-letter-exchange", Text("")),
+        ("x-dead-letter-routing-key", Text(next)),
+    ];
+    declare(&mut site.rig, queue, &arguments);
+}
+
+#[test]
+fn an_expiration_starts_at_the_destination_queue() {
+    for expiration in ["0", "2000"] {
+        let (mut paris, mut berlin) = pair();
+        declare_delay(&mut berlin, "wait", "orders");
+        let properties = Properties {
+            expiration: Some(expiration.as_bytes()),
+            ..Properties::default()
+        };
+        let sent = Publication::new("shop", "key", &properties.encode()).unwrap();
+        paris
+            .rig
+            .put_with("wait@berlin", "m", options_of(sent).unwrap());
+        paris.rig.advance(3_000);
+        paris.send_to(&mut berlin);
+        berlin.rig.advance(4_000);
+        assert_eq!(berlin.rig.bodies("orders"), ["m"], "{expiration}");
+    }
+}
+
+#[test]
+fn a_death_history_survives_a_channel_and_distinguishes_queues_of_the_same_name() {
+    let (mut paris, mut berlin) = pair();
+    declare_delay(&mut paris, "wait", "amq.remote.wait@berlin");
+    declare_delay(&mut berlin, "wait", "orders");
+    paris.rig.put("wait", "m");
+    paris.rig.advance(7_000);
+    paris.send_to(&mut berlin);
+    berlin.rig.advance(7_000);
+    let letter = only_header(&berlin.rig, "orders").amqp.unwrap();
+    assert_eq!(
+        letter.header("x-first-death-queue"),
+        Some(FieldValue::from("amq.remote.wait@paris"))
+    );
+    assert!(matches!(letter.header("x-death"), Some(FieldValue::Array(it)) if it.len() == 2));
 }
