@@ -63,6 +63,13 @@ pub enum QueueKind {
 }
 
 impl QueueKind {
+    fn other(self) -> Self {
+        match self {
+            Self::Classic => Self::Quorum,
+            Self::Quorum => Self::Classic,
+        }
+    }
+
     /// Returns the value of `x-queue-type` for this kind.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -140,7 +147,11 @@ pub enum DeclarationError {
         value: String,
         accepted: String,
     },
-    #[error("invalid arg '{0}' for queue type {kind}; remove it", kind = .1.as_str())]
+    #[error(
+        "invalid arg '{0}' for queue type {kind}; remove it, or set x-queue-type={other}",
+        kind = .1.as_str(),
+        other = .1.other().as_str()
+    )]
     WrongKind(String, QueueKind),
     #[error("invalid arg '{0}': it is not supported; remove it")]
     Unsupported(String),

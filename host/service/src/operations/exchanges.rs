@@ -311,8 +311,17 @@ impl Session {
             Destination::Queue(queue) => {
                 // The publisher's routing key chooses the queue that gets such a dead letter.
                 let declaration = self.handle().declared().declaration(queue);
-                if declaration.is_some_and(|it| it.exchange_for_own_keys() == Some("")) {
-                    self.require_everywhere(Right::Put)?;
+                if declaration.is_some_and(|it| it.exchange_for_own_keys() == Some(""))
+                    && self.require_everywhere(Right::Put).is_err()
+                {
+                    let text = format!(
+                        "token \"{}\" lacks the right \"put\" on all queues, which is required \
+                         because queue \"{queue}\" dead-letters to any queue that a routing key \
+                         names; recreate the queue with x-dead-letter-routing-key, or ask an \
+                         administrator to add the binding",
+                        self.identity().name
+                    );
+                    return Err(ApiError::new(Code::NotPermitted, text));
                 }
                 self.handle().declared().can_refuse_copies(queue) != Some(false)
             }
