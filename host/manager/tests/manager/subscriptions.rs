@@ -373,6 +373,20 @@ fn an_acknowledgement_waits_for_space() {
 }
 
 #[test]
+fn an_acknowledgement_is_retried_after_its_receiver_closes() {
+    let (mut rig, faulty) = Rig::faulty();
+    rig.define("in", &[("trigger", "none")]);
+    put(&mut rig, "a");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a");
+    faulty.refuse_commit(CommitError::Full);
+    settle_all(&mut receiver, Ack);
+    receiver.close(Ending::Orderly);
+    rig.ask(std::future::poll_fn(|cx| receiver.poll_flushed(cx)));
+    assert_eq!((receiver.is_stalled(), rig.depth("in")), (false, 0));
+}
+
+#[test]
 fn a_rejection_and_a_transaction_wait_for_space() {
     let (mut rig, faulty) = Rig::faulty();
     let arguments = [

@@ -257,7 +257,7 @@ impl Settlement {
                 .submitted
                 .iter()
                 .any(|it| it.0.subscribers.queue.is_deleting());
-        if !must_finish && self.must_give_up() {
+        if !must_finish && self.must_give_up(has_puts) {
             return false;
         }
         if refusal == Some(Code::StoreFull) && !has_puts {
@@ -340,12 +340,16 @@ impl Settlement {
 
     /// Returns whether to stop retrying the settlement. That is the case if the host is shutting
     /// down, the receiver is closed, or the queue of one of the messages is being deleted or moved.
-    fn must_give_up(&self) -> bool {
+    ///
+    /// A unit that has acknowledgements and no puts is retried even after the receiver has closed,
+    /// because the client could no longer be notified of the failure.
+    fn must_give_up(&self, has_puts: bool) -> bool {
+        let outlives_receiver = !has_puts && self.submitted.iter().any(|it| it.1 == Verdict::Ack);
         let is_wanted = |held: &Held| {
             held.subscribers.queue.is_deleting() || self.shared.check_no_move(held.queue()).is_err()
         };
         self.shared.phase() >= Phase::Draining
-            || self.mailbox.is_closed()
+            || (self.mailbox.is_closed() && !outlives_receiver)
             || self.submitted.iter().any(|it| is_wanted(&it.0))
             || self.waiting.iter().any(|it| is_wanted(&it.0))
     }
