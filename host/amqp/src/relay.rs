@@ -271,9 +271,9 @@ mod tests {
             (Ending::OwnerLost, bodies[..5].to_vec()),
         ] {
             let ((to_client, client), (to_owner, mut owner)) = (duplex(64), duplex(4_096));
-            owner.write_all(&bodies).await.unwrap();
-            owner.write_all(&last).await.unwrap();
-            owner.shutdown().await.unwrap();
+            owner.write_all(&bodies).await.expect("a write");
+            owner.write_all(&last).await.expect("a write");
+            owner.shutdown().await.expect("a shutdown");
             let from_owner = Seen {
                 open_ok: true,
                 ..Seen::default()
@@ -286,10 +286,15 @@ mod tests {
             let mut client = Socket::new(Box::new(client));
             client.send(close_ok.clone());
             while client.transfer(true).await.is_ok() {}
-            relay.await.unwrap();
+            relay.await.expect("the relay ends");
 
-            let rest = client.input.strip_prefix(bodies.as_slice()).unwrap();
-            let frame = Frame::parse(rest, FRAME_MAX).unwrap().unwrap();
+            let rest = client
+                .input
+                .strip_prefix(bodies.as_slice())
+                .expect("the bodies come first");
+            let frame = Frame::parse(rest, FRAME_MAX)
+                .expect("a valid frame")
+                .expect("a whole frame");
             assert_eq!(frame.size(), rest.len());
             let method = connection_method(&frame);
             assert!(matches!(method, Some(Method::ConnectionClose(it)) if it.reply_code == 320));

@@ -142,15 +142,12 @@ impl ManagerState {
                 claimed = Length::default();
             }
             let (mut demand, now) = (self.demand(queue), self.now());
-            if self.is_served_by_handler(queue) {
-                // A handler has no prefetch limit, so only the grace period bounds the excess.
-                demand.credit = u64::MAX;
-            }
             demand.unacked.messages += claimed.messages;
             demand.unacked.bytes += claimed.bytes;
             let held = (demand.unacked, settled);
             let ready = self.certain_length(queue, (limit.as_ref(), arguments), held);
-            let credit = (limit.gauge.lock()).excuse(arguments, ready, demand.credit, now);
+            let credit = self.credit_with_handler(queue, demand.credit);
+            let credit = (limit.gauge.lock()).excuse(arguments, ready, credit, now);
             let excess = arguments.excess(ready, credit);
             if excess == 0 || self.declared.is_backlog_full(DeathReason::MaxLength) {
                 return arguments.excess(ready, 0) > 0;
@@ -190,6 +187,15 @@ impl ManagerState {
             self.discard_overflow(queue, owner, taken);
         }
         false
+    }
+
+    /// Returns the consumers' `credit`, or unlimited credit if a handler serves the queue. A
+    /// handler has no prefetch limit, so only the grace period bounds the excess.
+    fn credit_with_handler(&self, queue: &QueueState, credit: u64) -> u64 {
+        match self.is_served_by_handler(queue) {
+            true => u64::MAX,
+            false => credit,
+        }
     }
 
     /// Passes the messages that a length limit has pushed out to the scheduler, which removes them.
