@@ -3,11 +3,13 @@
 use oncue_core::amqp::{FieldValue, Properties, Publication};
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::message::DeadLetterReason;
+use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::amqp::options_of;
 use oncue_manager::contract::link::decode;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::contract::transfer::Transfer;
+use oncue_store::Store as _;
 use oncue_store::backup::Reader;
 use oncue_store::embedded::EmbeddedStore;
 
@@ -159,6 +161,20 @@ fn declare_delay(site: &mut Site, queue: &str, next: &str) {
     declare(&mut site.rig, queue, &arguments);
 }
 
+/// Advances the clock, and waits until the store has committed the dead letters of queue `wait`.
+fn expire(site: &mut Site, millis: u64) {
+    site.rig.advance(millis);
+    for _ in 0..100 {
+        // Commits complete in order, so an empty one waits for the earlier ones.
+        let barrier = site.store.commit(Unit::default());
+        site.rig.ask(barrier).unwrap();
+        if site.rig.depth("wait") == 0 {
+            return;
+        }
+    }
+    panic!("the messages have not expired");
+}
+
 #[test]
 fn an_expiration_starts_at_the_destination_queue() {
     for expiration in ["0", "2000"] {
@@ -174,7 +190,7 @@ fn an_expiration_starts_at_the_destination_queue() {
             .put_with("wait@berlin", "m", options_of(sent).unwrap());
         paris.rig.advance(3_000);
         paris.send_to(&mut berlin);
-        berlin.rig.advance(4_000);
+        expire(&mut berlin, 4_000);
         assert_eq!(berlin.rig.bodies("orders"), ["m"], "{expiration}");
     }
 }
@@ -185,9 +201,9 @@ fn a_death_history_survives_a_channel_and_distinguishes_queues_of_the_same_name(
     declare_delay(&mut paris, "wait", "amq.remote.wait@berlin");
     declare_delay(&mut berlin, "wait", "orders");
     paris.rig.put("wait", "m");
-    paris.rig.advance(7_000);
+    expire(&mut paris, 7_000);
     paris.send_to(&mut berlin);
-    berlin.rig.advance(7_000);
+    expire(&mut berlin, 7_000);
     let letter = only_header(&berlin.rig, "orders").amqp.unwrap();
     assert_eq!(
         letter.header("x-first-death-queue"),
