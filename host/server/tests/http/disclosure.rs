@@ -41,7 +41,7 @@ Home home queue sentence
 LastError detail reason task
 LastFailure cause queue reason
 Lease token
-Message amqp body body-base64 content-type correlation-id group id
+Message amqp amqp-check body body-base64 content-type correlation-id group id
 Message persistence preview properties put-by queue reply-to state
 MessageEvent event reason
 MessageOutcome detail id outcome
