@@ -309,7 +309,7 @@ impl Exchanges<'_> {
 
     /// Finds the destination queues of each publish. Stops as soon as the fan-out is too large,
     /// because the lists of destinations could otherwise take gigabytes.
-    pub(super) fn route_all(self, publishes: Vec<Publish>) -> Result<Vec<Routed>, ApiError> {
+    fn route_all(self, publishes: Vec<Publish>) -> Result<Vec<Routed>, ApiError> {
         let (mut all, mut fan_out) = (Vec::new(), FanOut::default());
         for publish in publishes {
             let routed = self.shared.route_publish(publish)?;

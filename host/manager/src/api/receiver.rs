@@ -18,7 +18,7 @@ use crate::contract::consumer::{
     ConsumerEvent, ConsumerId, Delivery, Ending, Outcome, Subscribe, UnknownTag,
 };
 use crate::contract::error::ApiError;
-use crate::contract::routing::{Publish, Published, Routed};
+use crate::contract::routing::{Published, Routed};
 use crate::queues::Phase;
 use crate::queues::consumers::consumer::Consumer;
 use crate::queues::consumers::held::Held;
@@ -363,43 +363,19 @@ impl Receiver {
             .extend(staged.map(|(tag, held, _)| (tag, held)));
     }
 
-    /// Commits the staged outcomes and `publishes` in one unit of work. The commit goes on if the
+    /// Commits the staged outcomes and `routed` in one unit of work. The commit goes on if the
     /// returned future is dropped. If its messages are refused for a temporary reason, it is
     /// retried until the receiver closes.
     ///
     /// # Errors
     /// The error of a publish or of the write. Nothing was committed, except possibly after
     /// `commit-unknown`, and the messages of the staged outcomes are back on their queues.
-    pub fn commit(
-        &mut self,
-        publishes: Vec<Publish>,
-        putter: Option<String>,
-    ) -> impl Future<Output = Result<Vec<Published>, ApiError>> + Send + use<> {
-        let count = publishes.len();
-        let routed = self.handle.exchanges().route_all(publishes);
-        self.start_commit(routed, count, putter)
-    }
-
-    /// Works like [`Self::commit`] for messages that were routed earlier.
-    ///
-    /// # Errors
-    /// Same as [`Self::commit`].
     pub fn commit_routed(
         &mut self,
         routed: Vec<Routed>,
         putter: Option<String>,
     ) -> impl Future<Output = Result<Vec<Published>, ApiError>> + Send + use<> {
         let count = routed.len();
-        self.start_commit(Ok(routed), count, putter)
-    }
-
-    /// Starts a commit with `count` publishes. A routing error fails it like any other refusal.
-    fn start_commit(
-        &mut self,
-        routed: Result<Vec<Routed>, ApiError>,
-        count: usize,
-        putter: Option<String>,
-    ) -> impl Future<Output = Result<Vec<Published>, ApiError>> + Send + use<> {
         if canary("transaction-acks-first") {
             self.flush();
         }
@@ -408,19 +384,19 @@ impl Receiver {
         let (answer, result) = oneshot::channel();
         (self.mailbox.spawn)(Box::pin(async move {
             let committed = loop {
-                let result = match (settlement.whole_unit(), routed.clone()) {
-                    (Ok(unit), _)
+                let result = match settlement.whole_unit() {
+                    Ok(unit)
                         if unit.settles.is_empty()
                             && count == 0
                             && !handle.shared.has_pending_deletion_mark() =>
                     {
                         Ok(Vec::new())
                     }
-                    (Ok(unit), Ok(all)) => {
-                        let exchanges = handle.exchanges();
+                    Ok(unit) => {
+                        let (exchanges, all) = (handle.exchanges(), routed.clone());
                         exchanges.commit_copies(unit, all, putter.clone()).await
                     }
-                    (Err(error), _) | (_, Err(error)) => Err(error),
+                    Err(error) => Err(error),
                 };
                 let code = result.as_ref().err().map(|error| error.code);
                 if !settlement.prepare_retry(code, count > 0).await {

@@ -14,7 +14,7 @@ use oncue_manager::contract::consumer::{
 };
 use oncue_manager::contract::declared::{Connection, DeleteIf, NewQueue, Quota};
 use oncue_manager::contract::port::{GetOptions, PutOptions};
-use oncue_manager::contract::routing::Publish;
+use oncue_manager::contract::routing::{Publish, Routed};
 use oncue_manager::contract::status::VisibleQueues;
 use oncue_store::CommitError;
 
@@ -108,7 +108,7 @@ pub(crate) fn reject_all(rig: &mut Rig) {
     let mut receiver = subscribed(rig, Subscribe::new(name("q"), 0));
     deliveries(rig, &mut receiver);
     receiver.settle(0, true, Reject).unwrap();
-    assert!(rig.ask(receiver.commit(Vec::new(), None)).is_ok());
+    assert!(rig.ask(receiver.commit_routed(Vec::new(), None)).is_ok());
 }
 
 fn states(rig: &Rig) -> Vec<ConsumerState> {
@@ -316,6 +316,20 @@ fn messages_from_before_a_restart_are_flagged_and_not_counted() {
     assert_eq!(received(&mut rig, &mut receiver), "a* b");
 }
 
+/// Routes a message to the queue `out`, as a publish in an AMQP transaction does.
+fn staged_result(rig: &Rig) -> Routed {
+    let publish = Publish {
+        exchange: ExchangeName::default(),
+        key: "out".to_owned(),
+        body: "result".into(),
+        options: PutOptions::default(),
+    };
+    let mut routed = rig.handle.exchanges().route(publish).unwrap();
+    let pinned = rig.handle.exchanges().pin_destinations(&mut routed);
+    pinned.unwrap();
+    routed
+}
+
 #[test]
 fn a_refused_commit_is_reported_and_leaves_no_part_of_a_transaction() {
     let (mut rig, faulty) = Rig::faulty();
@@ -332,13 +346,8 @@ fn a_refused_commit_is_reported_and_leaves_no_part_of_a_transaction() {
     assert_eq!(received(&mut rig, &mut receiver), "a*");
     let commit = |rig: &mut Rig, receiver: &mut Receiver| {
         receiver.settle(0, true, Ack).unwrap();
-        let publish = Publish {
-            exchange: ExchangeName::default(),
-            key: "out".to_owned(),
-            body: "result".into(),
-            options: PutOptions::default(),
-        };
-        let is_committed = rig.ask(receiver.commit(vec![publish], None)).is_ok();
+        let routed = staged_result(rig);
+        let is_committed = rig.ask(receiver.commit_routed(vec![routed], None)).is_ok();
         (is_committed, rig.depth("in"), rig.depth("out"))
     };
     // The first publish also marks the store's format, in a commit of its own.
@@ -412,13 +421,8 @@ fn a_rejection_and_a_transaction_wait_for_space() {
 
     faulty.refuse_commit(CommitError::Full);
     receiver.settle(2, false, Ack).unwrap();
-    let publish = Publish {
-        exchange: ExchangeName::default(),
-        key: "out".to_owned(),
-        body: "result".into(),
-        options: PutOptions::default(),
-    };
-    let commit = receiver.commit(vec![publish], None);
+    let routed = staged_result(&rig);
+    let commit = receiver.commit_routed(vec![routed], None);
     assert!(events(&mut rig, &mut receiver).is_empty());
     assert!(receiver.is_stalled());
     rig.advance(1_000);
@@ -452,7 +456,7 @@ fn a_rejection_is_counted_only_when_it_is_committed() {
     assert_eq!(received(&mut rig, &mut receiver), "a");
     let reject = |rig: &mut Rig, receiver: &mut Receiver| {
         receiver.settle(0, true, Reject).unwrap();
-        let is_committed = rig.ask(receiver.commit(Vec::new(), None)).is_ok();
+        let is_committed = rig.ask(receiver.commit_routed(Vec::new(), None)).is_ok();
         (is_committed, rig.queue("in").declaration.unwrap().dropped)
     };
     faulty.refuse_commit(CommitError::Fenced);

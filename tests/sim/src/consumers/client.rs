@@ -8,12 +8,13 @@ use std::task::{Context, Wake, Waker};
 use fastrand::Rng;
 use oncue_core::exchange::ExchangeName;
 use oncue_core::message::Body;
+use oncue_manager::ApiError;
 use oncue_manager::api::Receiver;
 use oncue_manager::contract::consumer::{
     self, ConsumerEvent, ConsumerId, Delivery, Ending, Outcome, Subscribe,
 };
 use oncue_manager::contract::port::PutOptions;
-use oncue_manager::contract::routing::Publish;
+use oncue_manager::contract::routing::{Publish, Routed};
 
 use super::Shared;
 use super::ledger::Judged;
@@ -24,7 +25,7 @@ use crate::plan::{Deed, OUT, Queue, Submission, label_of, name};
 /// The prefetch that the consumers of the last client share.
 const SHARED_PREFETCH: usize = 3;
 
-/// One transaction in this many publishes to a missing exchange, and so must be refused.
+/// One transaction in this many includes an invalid message, and so must be refused.
 const REFUSED_ONE_IN: u8 = 10;
 
 struct Woken(AtomicBool);
@@ -120,7 +121,7 @@ impl Client {
                     (self.receiver.settle(tag, multiple, outcome)).map_err(untrue)?;
                     let tags = if multiple { 0..=tag } else { tag..=tag };
                     let is_invalid = how == Submission::Commit && chance.u8(..REFUSED_ONE_IN) == 0;
-                    self.submit(tags, outcome, (how, is_invalid), manager);
+                    self.submit(tags, outcome, (how, is_invalid), manager)?;
                 }
             }
             Deed::Close(ending) => self.close(ending),
@@ -134,10 +135,11 @@ impl Client {
         outcome: Outcome,
         (how, is_invalid): (Submission, bool),
         manager: &ManagerProcess,
-    ) {
+    ) -> Judged {
         if how == Submission::Rollback {
             self.shared.reach("rolled back");
-            return self.receiver.rollback();
+            self.receiver.rollback();
+            return Ok(());
         }
         let settled = self.unacked.extract_if(tags, |_, _| true);
         let mut jobs = Vec::from_iter(settled.map(|(_, (job, _))| job));
@@ -155,15 +157,13 @@ impl Client {
         if how == Submission::Flush {
             self.flushed.extend(jobs);
             self.woken.wake_by_ref();
-            return self.receiver.flush();
+            self.receiver.flush();
+            return Ok(());
         }
         let acked = jobs.iter().filter(|_| outcome == Outcome::Ack);
-        let mut publishes = Vec::from_iter(acked.map(receipt));
-        publishes.extend(is_invalid.then(|| Publish {
-            exchange: ExchangeName::new("missing").expect("a valid name"),
-            ..receipt(&0)
-        }));
-        let commit = self.receiver.commit(publishes, None);
+        let publishes = acked.map(receipt).chain(is_invalid.then(invalid_receipt));
+        let routed: Result<Vec<_>, _> = publishes.map(|it| stage(manager, it)).collect();
+        let commit = self.receiver.commit_routed(routed.map_err(untrue)?, None);
         let shared = Arc::clone(&self.shared);
         manager.spawn(|_| async move {
             let result = commit.await;
@@ -173,6 +173,7 @@ impl Client {
                 Err(_) => shared.reach("transaction refused"),
             }
         });
+        Ok(())
     }
 
     fn close(&mut self, ending: Ending) {
@@ -269,6 +270,21 @@ fn receipt(job: &usize) -> Publish {
         body: job.to_string().into(),
         options: PutOptions::default(),
     }
+}
+
+/// Returns a message that would expire before its delay ends. Routing accepts the message, and only
+/// the commit refuses it.
+fn invalid_receipt() -> Publish {
+    let mut publish = receipt(&0);
+    (publish.options.delay, publish.options.expiry) = (Some(2), Some(1));
+    publish
+}
+
+/// Routes a message and pins its destinations, as a publish in an AMQP transaction does.
+fn stage(manager: &ManagerProcess, publish: Publish) -> Result<Routed, ApiError> {
+    let mut routed = manager.handle.exchanges().route(publish)?;
+    manager.handle.exchanges().pin_destinations(&mut routed)?;
+    Ok(routed)
 }
 
 fn untrue(error: impl std::fmt::Display) -> (Promise, String) {

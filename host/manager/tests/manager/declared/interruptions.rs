@@ -23,7 +23,7 @@ fn a_restart_finishes_a_deletion_that_a_transaction_relied_on() {
     let mut deletion = Box::pin(handle.declared().delete(&queue, DeleteIf::default(), &by));
     assert!(rig.poll(&mut deletion).is_none());
     rig.settle();
-    let mut commit = Box::pin(receiver.commit(Vec::new(), None));
+    let mut commit = Box::pin(receiver.commit_routed(Vec::new(), None));
     rig.settle();
     assert!(rig.poll(&mut commit).is_none());
     assert!(store.resume_one());
