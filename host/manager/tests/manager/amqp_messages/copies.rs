@@ -1,214 +1,17 @@
-//! A message keeps its exchange, routing key and AMQP properties wherever it goes.
+//! Copies of messages that a handler forwards or an operator resends.
 
-use oncue_core::amqp::{
-    FieldTable, FieldValue, Properties, Publication, TableRef, correlation_bytes,
-};
+use oncue_core::amqp::{FieldValue, Properties, Publication};
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue;
-use oncue_core::message::{DeadLetter, DeadLetterReason, Header};
 use oncue_core::outcome::CallEnd;
-use oncue_core::time::Timestamp;
-use oncue_manager::ApiError;
-use oncue_manager::api::{Edit, ExportedLetter};
-use oncue_manager::contract::amqp::{for_export, options_of, restore};
+use oncue_manager::api::Edit;
+use oncue_manager::contract::amqp::{for_export, options_of};
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
 use oncue_manager::contract::put::MAX_PROPERTIES;
-use oncue_manager::contract::status::VisibleQueues;
-use oncue_manager::contract::task::Delivered;
-use oncue_manager::tasks::TaskSession;
-use oncue_store::{CommitError, Store};
 
+use super::{handle, only_header, options, published, with_headers};
 use crate::rig::Rig;
 use crate::values::name;
-
-/// A 16-bit integer, an array and a string.
-const HEADERS: &[u8] = b"\x01ns\0\x05\x01aA\0\0\0\x01V\x06regionS\0\0\0\x02eu";
-
-/// Returns the options of a publish with typed headers and a binary correlation id.
-pub(crate) fn published(reply_to: Option<&str>) -> PutOptions {
-    options(&Properties {
-        headers: Some(TableRef::new(HEADERS).unwrap()),
-        delivery_mode: Some(2),
-        correlation_id: Some(b"\xff\x01"),
-        reply_to: reply_to.map(str::as_bytes),
-        user_id: Some(b"shop"),
-        ..Properties::default()
-    })
-    .unwrap()
-}
-
-fn options(properties: &Properties<'_>) -> Result<PutOptions, ApiError> {
-    options_of(Publication::new("shop", "order.new", &properties.encode()).unwrap())
-}
-
-fn with_headers(headers: &[(&str, FieldValue)]) -> Result<PutOptions, ApiError> {
-    let table = FieldTable::from_iter(headers.iter().cloned()).encode();
-    options(&Properties {
-        headers: Some(TableRef::new(&table).unwrap()),
-        ..Properties::default()
-    })
-}
-
-pub(crate) fn only_header(rig: &Rig, queue: &str) -> Header {
-    let mut found = rig.browse(queue);
-    assert_eq!(found.len(), 1, "{queue}");
-    found.remove(0).message.header
-}
-
-/// Runs the task of the queue `rpc` for one message.
-fn handle<T>(rig: &mut Rig, act: impl FnOnce(&TaskSession, &Delivered) -> T) -> T {
-    let task = rig.task_of("rpc");
-    let Got::Message(message) = rig.get(&task) else {
-        panic!("the queue has a message");
-    };
-    let result = act(&task, &message);
-    rig.end(&task, CallEnd::Ok);
-    result
-}
-
-fn call(rig: &mut Rig, reply_to: &str) -> Result<(), PortError> {
-    rig.put_with("rpc", "question", published(Some(reply_to)));
-    handle(rig, |task, message| {
-        let reply = task.put_output(message, "answer".into(), PutOptions::default());
-        reply.map(drop)
-    })
-}
-
-#[test]
-fn properties_and_special_headers_become_options() {
-    let found = options(&Properties {
-        priority: Some(200),
-        expiration: Some(b"0"),
-        reply_to: Some(b"a@b"),
-        correlation_id: Some(b""),
-        ..Properties::default()
-    })
-    .unwrap();
-    assert_eq!(
-        (found.priority, found.expiry, found.persistent),
-        (Some(9), Some(0), None)
-    );
-    assert_eq!(
-        (found.reply_to, found.correlation_id),
-        (Some(name("a~40b")), None)
-    );
-    let found = with_headers(&[
-        ("oncue-group", "g".into()),
-        ("oncue-delay", FieldValue::Int(50)),
-        ("oncue-idempotency-key", "k".into()),
-    ])
-    .unwrap();
-    assert_eq!((found.group.as_deref(), found.delay), (Some("g"), Some(50)));
-    assert_eq!(found.idempotency_key.as_deref(), Some("k"));
-
-    let refusal = with_headers(&[("oncue-delay", "soon".into())]).unwrap_err();
-    assert_eq!(refusal.code, Code::InvalidMessage);
-    for text in ["", "-1", "1.5", "315360000001"] {
-        let properties = Properties {
-            expiration: Some(text.as_bytes()),
-            ..Properties::default()
-        };
-        assert_eq!(options(&properties).unwrap_err().code, Code::InvalidMessage);
-    }
-}
-
-#[test]
-fn a_correlation_id_keeps_its_bytes_or_is_refused() {
-    let stored = |id: &[u8]| {
-        let properties = Properties {
-            correlation_id: Some(id),
-            ..Properties::default()
-        };
-        options(&properties).map(|it| it.correlation_id.unwrap())
-    };
-    let escaped = stored(b"amqp-hex:ff").unwrap();
-    let ids: [&[u8]; 4] = [
-        &[0xfe; 123],
-        &[b'a'; 255],
-        b"amqp-hex:ff",
-        escaped.as_bytes(),
-    ];
-    for id in ids {
-        assert_eq!(&*correlation_bytes(&stored(id).unwrap()), id);
-    }
-    assert_eq!(stored(b"amqp-hex:plain").unwrap(), "amqp-hex:plain");
-    assert_eq!(stored(&[0xfe; 124]).unwrap_err().code, Code::InvalidMessage);
-}
-
-#[test]
-fn a_consumer_that_publishes_its_delivery_again_does_not_repeat_the_idempotency_key() {
-    let sent = with_headers(&[("a", "b".into()), ("oncue-idempotency-key", "k".into())]);
-    let delivered = sent.unwrap().amqp.unwrap().for_consumer();
-    assert_eq!(delivered.header("a"), Some("b".into()));
-    assert_eq!(options_of(delivered).unwrap().idempotency_key, None);
-}
-
-#[test]
-fn only_a_store_that_uses_amqp_gets_the_row_that_older_versions_refuse() {
-    let is_marked_after = |act: &dyn Fn(&mut Rig)| {
-        let mut rig = Rig::new();
-        rig.define("q", &[]);
-        act(&mut rig);
-        let records = rig.memory.restarted(true).recovered().records;
-        records.iter().any(|(_, name, _)| name == "oncue/amqp")
-    };
-    assert!(!is_marked_after(&|rig| drop(rig.put("q", "m"))));
-    assert!(is_marked_after(&|rig| drop(rig.put_with(
-        "q",
-        "m",
-        published(None)
-    ))));
-    assert!(is_marked_after(&|rig| rig.define("a~40b", &[])));
-}
-
-#[test]
-fn the_row_that_older_versions_refuse_is_stored_even_if_its_own_commit_fails() {
-    let acts: [fn(&mut Rig); 2] = [
-        |rig| drop(rig.put_with("q", "m", published(None))),
-        |rig| rig.define("a~40b", &[]),
-    ];
-    for act in acts {
-        let (mut rig, store) = Rig::faulty();
-        rig.define("q", &[("trigger", "none")]);
-        store.refuse_commit(CommitError::Full);
-        act(&mut rig);
-        let records = rig.memory.restarted(true).recovered().records;
-        assert!(records.iter().any(|(_, name, _)| name == "oncue/amqp"));
-    }
-}
-
-#[test]
-fn a_handler_needs_no_grant_to_answer_on_a_server_named_queue() {
-    let mut rig = Rig::new();
-    rig.trigger_plugin("rpc", &[], &[("rpc", &[])]);
-    for queue in ["amq.gen-1", "amq.rabbitmq.reply-to.1"] {
-        rig.define(queue, &[]);
-        call(&mut rig, queue).unwrap();
-        let reply = Publication::of(&only_header(&rig, queue), &name(queue));
-        assert_eq!(reply.properties().correlation_id, Some(&b"\xff\x01"[..]));
-    }
-    rig.define("payments", &[]);
-    assert!(matches!(
-        call(&mut rig, "payments"),
-        Err(PortError::NotGranted(_))
-    ));
-
-    rig.put_with("rpc", "question", published(Some("amq.gen-2")));
-    let other = handle(&mut rig, |task, message| {
-        task.forward(message, &name("amq.gen-1"))
-    });
-    assert!(matches!(other, Err(PortError::NotGranted(_))));
-}
-
-#[test]
-fn a_reply_to_a_caller_that_has_gone_is_dropped_and_recorded() {
-    let mut rig = Rig::new();
-    rig.trigger_plugin("rpc", &[], &[("rpc", &[])]);
-    call(&mut rig, "amq.gen-gone").unwrap();
-    assert_eq!(rig.depth("rpc"), 0);
-    let refused = rig.records().remove(0).cost.refused;
-    assert!(refused[0].what.contains("no longer exists"), "{refused:?}");
-}
 
 #[test]
 fn a_forwarded_copy_keeps_everything_but_the_user_id() {
@@ -299,30 +102,6 @@ fn a_forwarded_copy_inherits_its_own_expiry_but_not_the_ttl_of_its_queue() {
 }
 
 #[test]
-fn clients_can_neither_see_nor_set_the_record_of_an_own_expiry() {
-    let mut rig = Rig::new();
-    let ttl = ("x-message-ttl", ArgumentValue::Integer(60_000));
-    crate::declared::declare(&mut rig, "limited", &[ttl]);
-    let long = PutOptions {
-        expiry: Some(90_000),
-        ..PutOptions::default()
-    };
-    rig.put_with("limited", "m", long);
-    let header = only_header(&rig, "limited");
-    assert_eq!(header.properties.len(), 1);
-    assert!(header.text_properties().is_empty());
-    assert!(header.clone().into_text_form().properties.is_empty());
-
-    rig.define("plain", &[]);
-    let forged = PutOptions {
-        properties: header.properties,
-        ..PutOptions::default()
-    };
-    rig.put_with("plain", "m", forged);
-    assert!(only_header(&rig, "plain").properties.is_empty());
-}
-
-#[test]
 fn a_forwarded_copy_gets_its_priority_on_the_scale_of_its_new_queue() {
     let mut rig = Rig::new();
     rig.trigger_plugin("rpc", &[("grants.put", "next")], &[("rpc", &[])]);
@@ -381,57 +160,6 @@ fn amqp_consumers_see_the_edits_of_a_resend() {
         properties.headers.unwrap().as_bytes(),
         b"\x01ns\0\x05\x01aA\0\0\0\x01V\x05fixedS\0\0\0\x03yes"
     );
-}
-
-#[test]
-fn an_import_does_not_store_the_text_of_amqp_headers_again() {
-    let exported = published(None).amqp.unwrap();
-    let mut options = PutOptions {
-        properties: exported.text_properties(),
-        ..PutOptions::default()
-    };
-    restore(&mut options, &exported);
-    // The user id is no longer authenticated, so it is only text, which the put drops.
-    assert_eq!(
-        options.properties,
-        [("amqp-user-id".to_owned(), "shop".to_owned())]
-    );
-    assert_eq!(
-        options
-            .amqp
-            .unwrap()
-            .properties()
-            .headers
-            .unwrap()
-            .as_bytes(),
-        HEADERS
-    );
-}
-
-#[test]
-fn an_imported_message_gets_its_priority_on_the_scale_of_its_source_queue() {
-    let mut rig = Rig::new();
-    let scale = ("x-max-priority", ArgumentValue::Integer(255));
-    crate::declared::declare(&mut rig, "q", &[scale]);
-    let low = Properties {
-        priority: Some(10),
-        ..Properties::default()
-    };
-    let reason = DeadLetterReason::Undeliverable;
-    let letter = ExportedLetter {
-        id: "1".repeat(24).parse().expect("an id"),
-        body: "m".into(),
-        options: options(&low).expect("valid properties"),
-        put_time: None,
-        expires: None,
-        hop_count: 0,
-        record: *DeadLetter::of_channel(reason, name("q"), String::new(), Timestamp(0)),
-    };
-    let (handle, dead) = (rig.handle.clone(), name("oncue.dead-letter"));
-    let (letters, browsable) = (handle.dead_letters(), VisibleQueues::default());
-    let import = letters.import(&dead, vec![letter], "", None, &browsable);
-    rig.ask(import).expect("an import");
-    assert_eq!(only_header(&rig, "oncue.dead-letter").priority, 5);
 }
 
 /// Returns the priority and publication of a message's resent and forwarded copies, which must
@@ -503,30 +231,6 @@ fn a_copy_of_a_rerouted_dead_letter_does_not_regain_its_cc_keys() {
         ]);
         let (_, copy) = copy_to_next(rig, sent);
         assert_eq!(copy.header("CC").is_none(), is_rerouted);
-    }
-}
-
-#[test]
-fn a_consumer_that_publishes_its_delivery_again_does_not_repeat_the_delay() {
-    let sent = with_headers(&[("oncue-delay", FieldValue::Int(50))]);
-    let delivered = sent.unwrap().amqp.unwrap().for_consumer();
-    assert_eq!(options_of(delivered).unwrap().delay, None);
-}
-
-#[test]
-fn an_imported_dead_letter_does_not_regain_replaced_cc_keys() {
-    for hidden in [Vec::new(), vec![FieldValue::from("secret")]] {
-        let is_rerouted = hidden.is_empty();
-        let stored = Publication::routed("shop", "rpc").unwrap().with_headers(&[
-            ("CC", Some(FieldValue::Array(vec!["audit".into()]))),
-            ("BCC", Some(FieldValue::Array(hidden))),
-            ("x-death", Some(FieldValue::Array(Vec::new()))),
-        ]);
-        let text = for_export(&stored).to_text();
-        assert!(!text.contains("secret"), "{text}");
-        let mut options = PutOptions::default();
-        restore(&mut options, &Publication::from_text(&text).unwrap());
-        assert_eq!(options.amqp.unwrap().header("CC").is_none(), is_rerouted);
     }
 }
 
