@@ -35,6 +35,8 @@ pub struct Observation<'a> {
     pub is_explained: bool,
     /// Whether the `no-progress` alarm was raised before the host restarted.
     pub was_stalled: bool,
+    /// Whether this is the first check after a restart, before which `queue-failing` was raised.
+    pub was_failing: bool,
 }
 
 /// Tracks how long a queue has gone without completing a message. Times are host uptimes
@@ -108,14 +110,17 @@ impl Stall {
             self.first_failure = None;
             return None;
         }
+        let is_raised = self.is_failing || seen.was_failing;
         // A first retry that is still running is no evidence that the queue keeps failing.
-        if !(self.is_failing || seen.has_failed || counts.retrying > 0 || has_expired) {
+        if !(is_raised || seen.has_failed || counts.retrying > 0 || has_expired) {
             return None;
         }
         let lasted = ran.saturating_sub(*self.first_failure.get_or_insert(ran));
         let limit = seen.facts.attributes.alarm_oldest;
         let grace = limit.map_or(FAILING_GRACE, |limit| limit.min(FAILING_GRACE));
-        (self.is_failing || lasted >= grace).then(|| {
+        (is_raised || lasted >= grace).then(|| {
+            // A restart resets the count, but the grace period had already passed.
+            let lasted = lasted.max(grace);
             let expired = match has_expired {
                 true => "; failed messages have expired",
                 false => "",

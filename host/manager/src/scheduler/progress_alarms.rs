@@ -19,6 +19,8 @@ pub(crate) struct Stalls {
     by_queue: BTreeMap<QueueName, Stall>,
     /// The queues on which a failed message has expired since their last check.
     newly_expired: BTreeSet<QueueName>,
+    /// The queues that were failing before the host restarted, and have been checked since.
+    rechecked: BTreeSet<QueueName>,
 }
 
 /// The alarms that already explain why a queue's messages are not being processed. They take
@@ -41,6 +43,9 @@ impl Stalls {
     ) {
         let queue = &state.name;
         let (has_succeeded, has_failed) = state.take_outcomes();
+        // Only the first check resumes the alarm, so a queue that recovers gets a new grace period.
+        let was_failing = cx.alarms.was_raised(queue, Alarm::QueueFailing)
+            && self.rechecked.insert(queue.clone());
         let Some(entry) = cx.catalog.queues.get(queue).filter(|_| !has_succeeded) else {
             return self.end(cx, queue, now);
         };
@@ -54,6 +59,7 @@ impl Stalls {
                 && !dead_letters.is_holder(queue),
             is_explained: EXPLANATIONS.iter().any(|alarm| entry.watch.has(*alarm)),
             was_stalled: state.removals() == 0 && cx.alarms.was_raised(queue, Alarm::NoProgress),
+            was_failing,
         };
         let mut stall = self.by_queue.remove(queue).unwrap_or_default();
         if self.newly_expired.remove(queue) {

@@ -120,6 +120,18 @@ fn messages_that_all_wait_for_a_retry_raise_an_alarm() {
 }
 
 #[test]
+fn a_failing_queue_gets_no_new_grace_period_after_a_restart() {
+    let mut rig = served(&[("retry.initial", "1h"), ("retry.max", "1h")]);
+    rig.put("q", "m");
+    fail_all(&mut rig, retry);
+    pass(&mut rig, 20, &mut |_| {});
+    let since = rig.alarm("queue-failing").expect("an alarm").since;
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    pass(&mut rig, 2, &mut |_| {});
+    assert_eq!(rig.alarm("queue-failing").map(|it| it.since), Some(since));
+}
+
+#[test]
 fn the_alarm_for_failed_messages_that_expired_returns_after_a_crash() {
     let mut rig = served(&[]);
     let options = PutOptions {
