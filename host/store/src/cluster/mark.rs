@@ -27,6 +27,10 @@ const SLOT_BYTES: usize = 20;
 /// read nor write the trailer.
 const TRAILER_BYTES: usize = 12;
 
+/// The offset within a slot of a copy of the mark's checksum. Older versions do not update the
+/// copy, so a mismatch shows that one of them wrote the mark.
+const CHECKSUM_COPY: usize = SLOT_BYTES + TRAILER_BYTES;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) origin: u32,
@@ -54,12 +58,31 @@ impl Mark {
         let Some(synced) = Self::read_first(file.as_ref(), &SLOTS)? else {
             return Ok(None);
         };
+        // An older version may have accepted the loss of the entry that the unsynced slot names.
+        if synced.is_from_older_version(file.as_ref())? {
+            return Ok(Some(synced));
+        }
         let newer = Self::read_first(file.as_ref(), &[UNSYNCED_SLOT])?.filter(|mark| {
             mark.origin == synced.origin
                 && mark.loss_accepted >= synced.loss_accepted
                 && mark.position.number > synced.position.number
         });
         Ok(Some(newer.unwrap_or(synced)))
+    }
+
+    /// Returns whether this synced mark was written by a version that ignores the unsynced slot.
+    fn is_from_older_version(self, file: &dyn DiskFile) -> io::Result<bool> {
+        let size = file.size()?;
+        for slot in SLOTS {
+            let (start, mut copy) = (slot + CHECKSUM_COPY as u64, [0; 4]);
+            if start + copy.len() as u64 <= size {
+                file.read_at(start, &mut copy)?;
+                if self.encode().ends_with(&copy) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
     }
 
     /// Reads the `high-water` file at each of the offsets in `slots`, and returns the first intact
@@ -98,9 +121,10 @@ impl Mark {
     }
 
     fn write_slot(self, file: &dyn DiskFile, slot: u64) -> io::Result<()> {
-        let mut bytes = [0; SLOT_BYTES + TRAILER_BYTES];
-        bytes[..SLOT_BYTES].copy_from_slice(&self.encode());
-        bytes[SLOT_BYTES..].copy_from_slice(&encode_trailer(self.loss_accepted));
+        let (mark, mut bytes) = (self.encode(), [0; CHECKSUM_COPY + 4]);
+        bytes[..SLOT_BYTES].copy_from_slice(&mark);
+        bytes[SLOT_BYTES..CHECKSUM_COPY].copy_from_slice(&encode_trailer(self.loss_accepted));
+        bytes[CHECKSUM_COPY..].copy_from_slice(&mark[16..]);
         file.write_at(slot, &bytes)
     }
 
@@ -139,4 +163,32 @@ fn encode_trailer(time: Timestamp) -> [u8; TRAILER_BYTES] {
 fn decode_trailer(bytes: &[u8]) -> Option<Timestamp> {
     let time = Timestamp(u64::from_le_bytes(*bytes.first_chunk()?));
     (encode_trailer(time) == bytes).then_some(time)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_unsynced_mark_is_ignored_after_an_older_version_accepted_a_loss() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let disk = Directory::new(folder.path()).expect("opened");
+        let file = disk.open(HIGH_WATER_FILE).expect("opened");
+        let at = |number| Mark {
+            origin: 1,
+            position: Position {
+                number,
+                checksum: 7,
+            },
+            loss_accepted: Timestamp(5),
+        };
+        at(8).write(&disk).expect("written");
+        at(9).write_unsynced(file.as_ref()).expect("written");
+        assert_eq!(Mark::read(&disk).expect("readable"), Some(at(9)));
+
+        for slot in SLOTS {
+            file.write_at(slot, &at(3).encode()).expect("written");
+        }
+        assert_eq!(Mark::read(&disk).expect("readable"), Some(at(3)));
+    }
 }
