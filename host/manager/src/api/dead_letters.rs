@@ -52,6 +52,8 @@ pub struct DeadLetterFilter {
     pub redactor: Redactor,
     /// The queues whose error texts the caller may read.
     pub browsable: VisibleQueues,
+    /// The queues on which the caller has the right `put`.
+    pub writable: VisibleQueues,
 }
 
 impl DeadLetterFilter {
@@ -153,6 +155,7 @@ impl DeadLetters<'_> {
     /// - Its reason is `not-permitted`, and the filter does not select it by reason or id.
     /// - A redrive could repeat its database transaction, and the filter does not select it by id.
     /// - A handler has sent a request for it, and its source queue is moving or has moved.
+    /// - Its source queue could dead-letter it by an unchecked key to a queue outside `writable`.
     /// - It is marked as expired or resent, and the filter does not include such messages.
     /// - The filter also selects an older dead letter of its message group on another queue.
     ///
@@ -174,7 +177,9 @@ impl DeadLetters<'_> {
             if filter.ids.is_empty() && self.evades_inbox(message, record) {
                 return None;
             }
-            if self.would_repeat_request(message, record) {
+            if self.would_repeat_request(message, record)
+                || self.has_forbidden_keys(message, filter)
+            {
                 return None;
             }
             let local = self.shared.look_up(&record.queue, std::sync::Arc::clone);
@@ -247,6 +252,32 @@ impl DeadLetters<'_> {
         let would_leave =
             shared.home_elsewhere(queue).is_some() || shared.check_no_move(queue).is_err();
         would_leave && is_marked(&*shared.store, message.header.id).unwrap_or(true)
+    }
+
+    /// Returns whether a dead letter's source queue would use routing keys as queue names, although
+    /// no rights were checked for them. The queue may have been redeclared since the message left.
+    #[must_use]
+    pub fn needs_key_check(self, message: &Message) -> bool {
+        let (Some(record), Some(_)) = (&message.dead_letter, &message.header.amqp) else {
+            return false;
+        };
+        let queue = self.shared.localized(&record.queue);
+        let declaration = self.handle.declared().declaration(&queue);
+        declaration.is_some_and(|it| it.exchange_for_own_keys() == Some(""))
+            && self.shared.has_unchecked_keys(&queue, message)
+    }
+
+    /// Returns whether a dead letter has an unchecked routing key that names a queue to which the
+    /// caller may not put.
+    fn has_forbidden_keys(self, message: &Message, filter: &DeadLetterFilter) -> bool {
+        let (Some(record), Some(sent)) = (&message.dead_letter, &message.header.amqp) else {
+            return false;
+        };
+        let is_forbidden = |key: &String| {
+            QueueName::from_amqp_address(key)
+                .is_some_and(|to| to != record.queue && !filter.writable.has(&to))
+        };
+        self.needs_key_check(message) && sent.all_routing_keys().iter().any(is_forbidden)
     }
 
     /// Returns the queues to which a redrive would move messages.

@@ -218,6 +218,7 @@ impl DeadLetters<'_> {
         Ok(DeadLetterFilter {
             redactor: redaction::redactor(self.identity()),
             browsable: self.queues_with(Right::Browse),
+            writable: self.queues_with(Right::Put),
             ..filter.clone()
         })
     }

@@ -399,7 +399,9 @@ impl Messages<'_> {
             .blocking(move |it| it.messages().copy_of(&name, &source, edit))
             .await?;
         if let Some(publication) = &copy.options.amqp
-            && (is_edited || copy.queue != *resend_target(queue, &original))
+            && (is_edited
+                || copy.queue != *resend_target(queue, &original)
+                || self.handle().dead_letters().needs_key_check(&original))
         {
             self.check_routing_keys(publication, &copy.queue)?;
         }

@@ -80,7 +80,8 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
          it by id. (5) Its original queue is at its x-max-length or x-max-length-bytes; drain that \
          queue and repeat the redrive. (6) Its handler sent a request, and its original queue is \
          moving or has moved to another queue manager; if the request may be sent again, use \
-         \"oncue message resend\"",
+         \"oncue message resend\". (7) Its original queue dead-letters by routing key, and your \
+         token lacks the right \"put\" on a queue that the message's keys name",
     );
     for plugin in &result.compiling {
         context.screen.say(&still_compiling(plugin));

@@ -132,7 +132,7 @@ impl ManagerState {
     ///
     /// A backout or a handler's forward brings a message to `queue` without any check of its keys.
     /// They are safe if the message's exchange routes it to `queue` or to every queue they name.
-    fn has_unchecked_keys(&self, queue: &QueueName, message: &Message) -> bool {
+    pub(crate) fn has_unchecked_keys(&self, queue: &QueueName, message: &Message) -> bool {
         let header = &message.header;
         let is_from_handler = (header.put_by.as_ref()).is_some_and(|by| by.starts_with("process/"));
         if message.dead_letter.is_none() && !is_from_handler {

@@ -391,3 +391,35 @@ fn an_explicit_default_trigger_needs_no_handler() {
         assert_eq!(rig.queue("q").warnings.len(), warnings, "{trigger}");
     }
 }
+
+#[test]
+fn a_redrive_to_a_redeclared_queue_needs_the_right_to_put_where_the_keys_lead() {
+    let (rig, ttl) = (&mut Rig::new(), ("x-message-ttl", Integer(100)));
+    declare(rig, "q", &[]);
+    let reason = DeadLetterReason::Rejected;
+    let letter = ExportedLetter {
+        id: "1".repeat(24).parse().expect("an id"),
+        body: "a".into(),
+        options: PutOptions {
+            amqp: Some(Publication::routed("amq.fanout", "vault").expect("well formed")),
+            ..PutOptions::default()
+        },
+        put_time: None,
+        expires: None,
+        hop_count: 0,
+        record: *DeadLetter::of_channel(reason, name("q"), String::new(), Timestamp(0)),
+    };
+    let (handle, dead) = (rig.handle.clone(), name("oncue.dead-letter"));
+    let (api, all) = (handle.dead_letters(), VisibleQueues::default());
+    let imported = rig.ask(api.import(&dead, vec![letter], "", None, &all));
+    assert_eq!(imported.expect("an import").imported, 1);
+    assert_eq!(delete(rig, "q", DeleteIf::default()), Ok(0));
+    declare(rig, "q", &[ttl, TO_DEFAULT]);
+    let filter = DeadLetterFilter {
+        writable: VisibleQueues::by(|it| it.as_str() != "vault"),
+        ..DeadLetterFilter::default()
+    };
+    let refused = rig.ask(api.redrive(&dead, &filter)).expect("a redrive");
+    assert_eq!((refused.done, refused.stayed), (0, 1));
+    assert_eq!(redrive(rig), (1, 0));
+}
