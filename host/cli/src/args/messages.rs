@@ -54,9 +54,11 @@ Examples:
   oncue message resend orders 00c0ffee0000000000000042 --file order.json --to test
 
 The copy has the original's body, fields and properties unless you override them, but not its \
-expiry or delay. The queue's default-expiry applies unless you pass --expiry. The id of the copy \
-is printed. The original is kept unless --remove is given. A dead letter that is kept is marked \
-as resent, so that a redrive skips it. Marking it requires the \"operate\" right.";
+expiry or delay. The queue's default-expiry applies unless you pass --expiry. On a queue with a \
+dead-letter exchange but no handler or default-expiry, the original's time to live starts again. \
+The id of the copy is printed. The original is kept unless --remove is given. A dead letter that \
+is kept is marked as resent, so that a redrive skips it. Marking it requires the \
+\"operate\" right.";
 
 const RELEASE_NOTE: &str = "\
 A message is parked if it failed and no backout or dead-letter queue could take it.

@@ -14,7 +14,7 @@ use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 use super::handle::{Messages, stopping};
 use super::import::IMPORTED_FROM;
 use super::messages::{ClaimedMessages, in_use, is_in_flight};
-use crate::contract::amqp::resent;
+use crate::contract::amqp::{own_expiry, resent};
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::scope_to_original;
 use crate::contract::port::{PutOptions, PutRequest};
@@ -133,7 +133,7 @@ impl Messages<'_> {
         self,
         queue: &QueueName,
         original: &Message,
-        edit: Edit,
+        mut edit: Edit,
     ) -> Result<PutRequest, ApiError> {
         check_properties(&edit)?;
         let to = edit
@@ -141,6 +141,14 @@ impl Messages<'_> {
             .unwrap_or_else(|| resend_target(queue, original).clone());
         check_not_in_doubt(original, &to)?;
         self.check_expiry(&to, edit.options.expiry)?;
+        if edit.options.expiry.is_none() && self.relies_on_own_expiry(&to) {
+            let header = &original.header;
+            let expires = self
+                .shared
+                .inherited_expiry(resend_target(queue, original), header);
+            let lifetime = expires.map(|time| time.since(header.put_time));
+            edit.options.expiry = header.amqp.as_ref().and_then(own_expiry).or(lifetime);
+        }
         let mut options = edited(original.header.clone(), edit.options, &edit.unset);
         if options.amqp.is_none() {
             options.amqp = self
@@ -156,6 +164,17 @@ impl Messages<'_> {
             queue: to,
             body: edit.body.map_or_else(|| self.body(&original.body), Ok)?,
             options,
+        })
+    }
+
+    /// Returns whether `queue` may be a delay queue that messages leave only by their own expiry.
+    fn relies_on_own_expiry(self, queue: &QueueName) -> bool {
+        let state = self.shared.queue_state(&self.shared.localized(queue));
+        state.is_some_and(|state| {
+            let attributes = state.attributes.load();
+            state.has_dead_letter_exchange()
+                && attributes.default_expiry.is_none()
+                && attributes.process.is_none()
         })
     }
 

@@ -423,3 +423,28 @@ fn a_redrive_to_a_redeclared_queue_needs_the_right_to_put_where_the_keys_lead() 
     assert_eq!((refused.done, refused.stayed), (0, 1));
     assert_eq!(redrive(rig), (1, 0));
 }
+
+#[test]
+fn a_resend_to_a_delay_queue_restarts_the_time_to_live() {
+    let properties = Properties {
+        expiration: Some(b"500"),
+        ..Properties::default()
+    };
+    let publication = Publication::new("", "wait", &properties.encode()).expect("well formed");
+    let direct = PutOptions {
+        expiry: Some(500),
+        ..PutOptions::default()
+    };
+    for options in [options_of(publication).expect("valid properties"), direct] {
+        let rig = &mut Rig::new();
+        declare(rig, "work", &[]);
+        declare(rig, "wait", &[TO_DEFAULT, dead_letters_to("work")]);
+        rig.put_with("wait", "a", options);
+        rig.advance(400);
+        assert_eq!(resend_first(rig, "wait", OriginalAction::Remove), Ok(false));
+        rig.advance(400);
+        assert_eq!(rig.depth("wait"), 1);
+        rig.advance(100);
+        assert_eq!(rig.bodies("work"), ["a"]);
+    }
+}
