@@ -238,6 +238,12 @@ impl Registration {
         &self.entry.counters
     }
 
+    /// Counts the connection's queues with `x-expires` as in use for the next `millis` ms.
+    pub fn renew_queues(&self, millis: u64) {
+        let declared = self.session.handle().declared();
+        declared.renew_queues(&self.entry.owner, millis);
+    }
+
     /// Counts a request against the client's rate limit. Returns `false` if it must wait.
     #[inline]
     pub fn is_within_rate(&self) -> bool {

@@ -35,6 +35,12 @@ const RETRY: Duration = Duration::from_millis(10);
 /// How long a connection waits for free memory before it sends `connection.blocked` to the client.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 
+/// How often a blocked connection renews its queues with `x-expires`.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long each renewal lasts, in milliseconds. It spans several intervals, in case one is late.
+const RENEWAL_MILLIS: u64 = 1_000;
+
 /// After reading at least this many bytes at once, the connection yields, so that its channels'
 /// tasks can run before the next read.
 const LARGE_READ: usize = 32 << 10;
@@ -72,6 +78,8 @@ pub(super) struct Connection<'a> {
     /// Set while the connection waits for memory from the host's pool. It holds the time at which
     /// the wait began and, once the client has been notified, the `connection.blocked` guard.
     starved: Option<(Instant, Option<Blocked>)>,
+    /// When the connection last renewed its queues because it was blocked.
+    renewed: Option<Instant>,
 }
 
 impl<'a> Connection<'a> {
@@ -114,6 +122,7 @@ impl<'a> Connection<'a> {
             liveness: Liveness::new(negotiated.heartbeat),
             suspension: Suspension::new(negotiated.heartbeat, Instant::now()),
             starved: None,
+            renewed: None,
         }
     }
 
@@ -163,6 +172,8 @@ impl<'a> Connection<'a> {
             self.take_output();
             let is_flushed = self.socket.is_flushed();
             let must_poll = pause == Some(Pause::RateLimit) || self.starved.is_some();
+            let is_blocked = self.renew_if_blocked();
+            let delay = if must_poll { RETRY } else { RENEWAL_INTERVAL };
             tokio::select! {
                 moved = self.socket.transfer(pause.is_none()) => {
                     let moved = moved.map_err(Ending::Lost)?;
@@ -181,7 +192,7 @@ impl<'a> Connection<'a> {
                 () = self.output.filled(), if is_flushed => {}
                 (number, result) = self.channels.ended() => self.channel_ended(number, result)?,
                 () = self.memory.below(threshold) => {}
-                () = retry_delay(), if must_poll => {}
+                () = retry_delay(delay), if must_poll || is_blocked => {}
                 _ = ticks.tick() => self.tick(pause)?,
                 reason = &mut self.disconnected => return Err(reason.into()),
                 () = &mut stopping => return Err(Disconnect::HostStopping.into()),
@@ -315,6 +326,22 @@ impl<'a> Connection<'a> {
         }
     }
 
+    /// Keeps `x-expires` from deleting the queues of a blocked client, whose gets and declarations
+    /// are not being processed. Returns whether the client is blocked.
+    fn renew_if_blocked(&mut self) -> bool {
+        let counters = self.registration.counters();
+        let is_blocked = self.starved.is_some() || counters.is_blocked.load(Relaxed);
+        if is_blocked
+            && self
+                .renewed
+                .is_none_or(|it| it.elapsed() >= RENEWAL_INTERVAL)
+        {
+            self.renewed = Some(Instant::now());
+            self.registration.renew_queues(RENEWAL_MILLIS);
+        }
+        is_blocked
+    }
+
     fn tick(&mut self, pause: Option<Pause>) -> Result<(), Ending> {
         self.suspension.tick(Instant::now());
         let is_behind = pause == Some(Pause::Memory(Shortage::Backlog));
@@ -339,8 +366,8 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// Sleeps for [`RETRY`]. Calling `sleep` directly would read the clock even if the future were
+/// Sleeps for `delay`. Calling `sleep` directly would read the clock even if the future were
 /// never polled.
-async fn retry_delay() {
-    sleep(RETRY).await;
+async fn retry_delay(delay: Duration) {
+    sleep(delay).await;
 }

@@ -7,6 +7,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::{DeathReason, Declaration, SERVER_PREFIX};
 use oncue_core::definition::{QueueAttributes, Usage};
 use oncue_core::names::QueueName;
+use oncue_core::time::Millis;
 use oncue_core::unit_of_work::Unit;
 use tokio::sync::oneshot;
 
@@ -34,7 +35,21 @@ impl Declared<'_> {
         let declared = queue.as_ref().and_then(|it| it.declared.as_ref());
         match declared.and_then(|it| it.owner.as_ref()) {
             Some(owner) if owner != by => Err(locked(name)),
-            _ => Ok(queue),
+            _ => {
+                if declared.is_some_and(|it| it.declaration.arguments.expires.is_some()) {
+                    by.note_expiring(name);
+                }
+                Ok(queue)
+            }
+        }
+    }
+
+    /// Counts the queues with `x-expires` that a connection has used as in use for the next
+    /// `period` milliseconds. Call this while the connection is blocked and cannot renew them.
+    pub fn renew_queues(self, connection: &Connection, period: Millis) {
+        let names = connection.expiring();
+        for queue in names.iter().filter_map(|name| self.find(name)) {
+            self.shared.renew_for_get(&queue, period);
         }
     }
 
@@ -171,6 +186,9 @@ impl Declared<'_> {
     pub async fn create(self, queue: NewQueue) -> Result<bool, ApiError> {
         self.shared.require_amqp()?;
         self.await_deletion(&queue.name).await?;
+        if queue.declaration.arguments.expires.is_some() {
+            queue.connection.note_expiring(&queue.name);
+        }
         let create = |answer| Command::Declared(DeclaredCommand::Create(Box::new(queue), answer));
         self.try_ask(create).await
     }

@@ -1,6 +1,6 @@
 //! The requests and results for queues that clients declare.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use oncue_core::declared::{DeathReason, Declaration};
@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::command::Answer;
 use super::error::ApiError;
+
+/// The maximum number of queues with `x-expires` that are remembered for one connection.
+const MAX_EXPIRING: usize = 256;
 
 /// The reply to `queue.declare`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,14 +32,17 @@ pub struct DeleteIf {
     pub empty: bool,
 }
 
-/// A handle that tracks the exclusive queues owned by one client connection. Clones refer to the
-/// same connection.
+/// A handle that tracks the queues that one client connection owns or keeps from expiring. Clones
+/// refer to the same connection.
 #[derive(Clone, Debug, Default)]
-pub struct Connection(Arc<Mutex<ExclusiveQueues>>);
+pub struct Connection(Arc<Mutex<ConnectionQueues>>);
 
 #[derive(Debug, Default)]
-struct ExclusiveQueues {
+struct ConnectionQueues {
+    /// The exclusive queues.
     names: BTreeSet<QueueName>,
+    /// The queues with `x-expires` that the connection has used, most recent first.
+    expiring: VecDeque<QueueName>,
     is_closed: bool,
 }
 
@@ -62,6 +68,21 @@ impl Connection {
     /// Returns the names of the connection's exclusive queues.
     pub(crate) fn queues(&self) -> BTreeSet<QueueName> {
         self.0.lock().names.clone()
+    }
+
+    /// Records that the connection has used a queue with `x-expires`.
+    pub(crate) fn note_expiring(&self, queue: &QueueName) {
+        let mut queues = self.0.lock();
+        if queues.expiring.front() != Some(queue) {
+            queues.expiring.retain(|it| it != queue);
+            queues.expiring.truncate(MAX_EXPIRING - 1);
+            queues.expiring.push_front(queue.clone());
+        }
+    }
+
+    /// Returns the queues with `x-expires` that the connection has used most recently.
+    pub(crate) fn expiring(&self) -> VecDeque<QueueName> {
+        self.0.lock().expiring.clone()
     }
 
     /// Marks the connection as closed, and returns its exclusive queues.

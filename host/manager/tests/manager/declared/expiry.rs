@@ -135,3 +135,21 @@ fn a_client_can_renew_a_queue_after_commits_have_stalled() {
     assert!(is_stored(&rig, "used"));
     assert!(!is_stored(&rig, "unused"));
 }
+
+#[test]
+fn a_blocked_connection_renews_only_the_queues_that_it_has_used() {
+    let mut rig = Rig::new();
+    for queue in ["q", "abandoned"] {
+        declare(&mut rig, queue, &[("x-expires", Integer(1_000))]);
+    }
+    let (handle, client) = (rig.handle.clone(), Connection::default());
+    handle.declared().check_access(&name("q"), &client).unwrap();
+    for _ in 0..4 {
+        handle.declared().renew_queues(&client, 1_000);
+        rig.advance(500);
+    }
+    assert!(is_stored(&rig, "q"));
+    assert!(!is_stored(&rig, "abandoned"));
+    rig.advance(2_000);
+    assert!(!is_stored(&rig, "q"));
+}
