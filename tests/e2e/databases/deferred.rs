@@ -113,3 +113,24 @@ fn a_deferred_trigger_never_sees_the_setting_of_later_work() {
     scene.host.wait_for_depth(REPORTS, 3);
     assert_eq!(scene.notes(), "1 2 3 4");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_deferred_trigger_sees_the_setting_that_a_stored_function_made_for_its_message() {
+    let scene = Scene::start("batch = 10", &[]);
+    scene.server.psql(LATER);
+    scene.server.psql(
+        "CREATE FUNCTION enter(text) RETURNS text LANGUAGE sql
+         AS $$SELECT set_config('app.tenant', $1, true)$$",
+    );
+    let note = later("INSERT INTO notes VALUES (current_setting('app.tenant')::integer)");
+    let bodies = [
+        json!(["SELECT enter('1')", note]),
+        json!(["SELECT enter('2')"]),
+    ];
+    let bodies = bodies.map(|it| it.to_string());
+    let bodies = bodies.each_ref().map(String::as_str);
+    scene.host.put_together(QUEUE, &bodies);
+    scene.host.wait_for_depth(REPORTS, 2);
+    assert_eq!(scene.notes(), "1");
+}

@@ -54,3 +54,22 @@ fn a_statement_after_a_committed_local_setting_is_refused() {
     scene.host.wait_for_depth(REPORTS, 2);
     assert_eq!(scene.notes(), "1 2 3");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn the_settings_of_a_stored_function_end_with_its_call() {
+    let scene = Scene::start("batch = 10", &[]);
+    scene.server.psql(
+        "CREATE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$BEGIN
+         SET LOCAL app.tenant = 'a'; SET LOCAL ROLE guest; END$$",
+    );
+    let insert = "INSERT INTO notes SELECT 1 WHERE current_user = 'app'
+        AND current_setting('app.tenant', true) IS DISTINCT FROM 'a'
+        AND current_setting('statement_timeout') <> '0'";
+    // The rollback of the second call must not bring the settings back.
+    let bodies = ["SELECT enter()", "SELECT 1 / 0", insert].map(|it| json!([it]).to_string());
+    let bodies = bodies.each_ref().map(String::as_str);
+    scene.host.put_together(QUEUE, &bodies);
+    scene.host.wait_for_depth(REPORTS, 2);
+    assert_eq!(scene.notes(), "1");
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use oncue_core::sql::{Rows, Scalar};
 use oncue_manager::contract::database::{Begin, Begun, InboxKey};
 
+use super::batch::{Batch, HAS_DEFERRABLE_TRIGGER};
 use super::{OpenTransaction, host_timeout};
 use crate::connection::{Connection, field, text};
 use crate::connector::Backend;
@@ -70,7 +71,11 @@ pub(crate) async fn begin(pool: &Arc<Pool>, begin: &Begin) -> Result<Begun, Faul
 
 /// Queues the statements that set a transaction's timeouts and value formats. `statement` is the
 /// statement timeout and `idle` is the idle-in-transaction timeout, both in milliseconds.
-fn queue_settings(connection: &mut Connection, statement: u64, idle: u64) -> Result<(), Fault> {
+pub(super) fn queue_settings(
+    connection: &mut Connection,
+    statement: u64,
+    idle: u64,
+) -> Result<(), Fault> {
     queue_limit(connection, "statement_timeout", statement)?;
     queue_limit(connection, "idle_in_transaction_session_timeout", idle)?;
     FORMATS.iter().try_for_each(|it| connection.command(it))
@@ -149,6 +154,10 @@ impl OpenTransaction {
         connection.command("RESET ALL")?;
         queue_settings(connection, attributes.statement_timeout, begin.idle_limit)?;
         connection.command("DISCARD TEMP")?;
+        let trigger_step = connection.queued();
+        if begin.is_batch {
+            connection.query(HAS_DEFERRABLE_TRIGGER, &[], 0)?;
+        }
         let retention = attributes.inbox_retention;
         match (inbox, begin.claims.as_deref().unwrap_or_default()) {
             (None, _) | (_, []) => {}
@@ -178,6 +187,14 @@ impl OpenTransaction {
             process: session.process,
             started: started.clone(),
         });
+        if begin.is_batch {
+            let found = field(results.get(trigger_step), 0)?;
+            self.batch = Some(Batch {
+                idle_limit: begin.idle_limit,
+                has_deferrable_trigger: *found == Scalar::Boolean(true),
+                needs_reset: false,
+            });
+        }
         self.is_read_only = session.is_read_only;
         self.synchronous_commit = text(row, 5)?;
         // A pooler keeps connections open through a failover, but only a new connection checks for

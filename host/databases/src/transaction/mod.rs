@@ -3,6 +3,7 @@
 //! Statements about savepoints cannot fail, so they wait in the connection's queue and travel with
 //! the next statement. While the transaction is aborted, only a rollback is sent.
 
+mod batch;
 mod begin;
 mod commit;
 mod deferred;
@@ -16,6 +17,7 @@ use oncue_manager::contract::database::{
     CallSavepoint, Completion, DatabaseError, DatabaseFuture, InboxKey, Transaction,
 };
 
+use self::batch::Batch;
 pub(crate) use self::begin::begin;
 use self::statement::SessionHistory;
 use crate::connection::{Connection, HOST_TIMEOUT};
@@ -72,6 +74,7 @@ struct OpenTransaction {
     synchronous_commit: Option<String>,
     savepoints: Savepoints,
     session: SessionHistory,
+    batch: Option<Batch>,
     /// Whether a handler call has begun and its savepoint has not been set yet. The savepoint is
     /// set lazily, because a call that runs no SQL needs none.
     owes_savepoint: bool,
@@ -89,6 +92,7 @@ impl OpenTransaction {
             synchronous_commit: None,
             savepoints: Savepoints::default(),
             session: SessionHistory::default(),
+            batch: None,
             owes_savepoint: false,
             aborted_by: None,
         }
@@ -128,6 +132,9 @@ impl OpenTransaction {
     fn for_call(&mut self) -> Result<&mut Connection, Failure> {
         self.refuse_if_aborted()?;
         let connection = self.lease.connection()?;
+        if let Some(batch) = &mut self.batch {
+            batch.needs_reset = true;
+        }
         if std::mem::take(&mut self.owes_savepoint) {
             connection.command(&self.savepoints.set(Owner::Call))?;
         }
@@ -212,12 +219,16 @@ impl Transaction for OpenTransaction {
     fn savepoint(&mut self, change: CallSavepoint) {
         // This fails only if the connection is unusable, which the next request reports.
         drop(self.end_call(change != CallSavepoint::RollBack));
+        if change == CallSavepoint::Set {
+            drop(self.reset_settings());
+        }
         self.owes_savepoint = change == CallSavepoint::Set;
         self.session.note_call(change);
     }
 
     fn has_changed_session(&self) -> bool {
-        self.session.is_changed
+        let batch = self.batch.as_ref();
+        self.session.is_changed || batch.is_some_and(|it| it.has_deferrable_trigger)
     }
 
     fn is_aborted(&self) -> bool {

@@ -95,6 +95,8 @@ pub struct Begin {
     /// How long the transaction may be idle before the server ends it, in milliseconds. This frees
     /// the locks of a host that has vanished.
     pub idle_limit: Millis,
+    /// Whether several handler calls may share the transaction, but must not share settings.
+    pub is_batch: bool,
 }
 
 /// A transaction that has just begun.
@@ -278,7 +280,8 @@ pub trait Transaction: Send {
     fn is_aborted(&self) -> bool;
 
     /// Returns whether the handler has changed a setting or created a temporary object, which a
-    /// later handler call in this transaction would see.
+    /// later handler call in this transaction would see. Also returns `true` if a deferred trigger
+    /// could see the settings of a later call.
     fn has_changed_session(&self) -> bool {
         false
     }

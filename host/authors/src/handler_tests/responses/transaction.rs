@@ -88,6 +88,7 @@ impl Databases for TestDatabases {
                     let plain = Begin {
                         claims: None,
                         idle_limit: MAX_TASK_DEADLINE,
+                        is_batch: false,
                         ..begin
                     };
                     let begun = pools.begin(plain).await;

@@ -209,6 +209,7 @@ async fn begin(
         process: task.spec.process.clone(),
         claims,
         idle_limit: longest_unit + IDLE_MARGIN,
+        is_batch: limits.batch > 1,
     });
     match begun.await {
         Ok(begun) => Ok((begun, attributes.inbox_retention)),
