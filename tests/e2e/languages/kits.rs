@@ -167,6 +167,7 @@ fn the_python_kit_does_a_handlers_usual_work() {
         kit.puts(library, "Asia/Kolkata", "05:30");
     }
     kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
+    kit.fails("awaited-future", "kit.otu", "did you mean \"kit.out\"?");
     kit.fails("unread-future", "kit.otu", "did you mean \"kit.out\"?");
     kit.fails("retry-without-reason", "", "taken as the reason");
     kit.fails(

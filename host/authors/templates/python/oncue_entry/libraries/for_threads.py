@@ -1,6 +1,7 @@
 """Makes `ThreadPoolExecutor` run each function when it is submitted, because a handler has only one
 thread. The results are the same unless the functions wait for each other."""
 
+import sys
 from collections.abc import Callable
 from concurrent.futures import Future, thread
 from typing import Any
@@ -20,7 +21,9 @@ class _Future(Future[Any]):
         return super().result(timeout)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        _unread.pop(self, None)
+        # `wait` calls this method for FIRST_EXCEPTION, but does not pass the exception on.
+        if sys._getframe(1).f_globals.get("__name__") != Future.__module__:
+            _unread.pop(self, None)
         return super().exception(timeout)
 
     def cancel(self) -> bool:
