@@ -4,9 +4,11 @@
 
 use std::collections::BTreeSet;
 
+use oncue_core::definition::ProcessDefinition;
 use oncue_core::definition::Usage;
 use oncue_core::message::{Body, DeadLetter, DeadLetterReason, Sequence};
 use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::process_table::ComponentState;
 use oncue_core::unit_of_work::Put;
 use oncue_store::StoreError;
 use oncue_store::embedded::SEQUENCE_BITS;
@@ -22,6 +24,7 @@ pub(crate) struct InboxUsers {
     /// The processes that rely on an inbox to handle each message once.
     direct: BTreeSet<ProcessName>,
     /// The processes that have no inbox table, but whose puts or failed messages are passed on.
+    /// Removed processes count too, because their grants are unknown.
     relays: BTreeSet<ProcessName>,
 }
 
@@ -42,6 +45,7 @@ impl InboxUsers {
             if let Some(process) = &entry.attributes.process
                 && !users.includes(process)
                 && (entry.attributes.backout_queue.is_some()
+                    || is_removed(catalog, process)
                     || has_dead_letter_exchange(&catalog.shared, &entry.name))
             {
                 users.relays.insert(process.clone());
@@ -54,6 +58,15 @@ impl InboxUsers {
     pub(crate) fn includes(&self, process: &ProcessName) -> bool {
         self.direct.contains(process) || self.relays.contains(process)
     }
+}
+
+/// Returns whether a process has neither a component nor a manifest. The process of a removed
+/// plugin stays defined if an operator has altered or paused it.
+fn is_removed(catalog: &Catalog, process: &ProcessName) -> bool {
+    catalog.processes.get(process).is_none_or(|it| {
+        matches!(it.component, ComponentState::Missing)
+            && it.definition.base == ProcessDefinition::default().base
+    })
 }
 
 /// Prepares a put that was recovered from the handler's database, so that the store will accept it.

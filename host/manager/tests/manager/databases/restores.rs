@@ -6,12 +6,13 @@ use oncue_core::declared::ArgumentValue::Text;
 use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, StateWrite, Unit};
 use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::database::simulated::ROWS_KEPT_FOR;
+use oncue_manager::contract::plugin::PluginState;
 use oncue_manager::contract::port::PutOptions;
 use oncue_store::Store;
 use oncue_store::memory::MemoryStore;
 
 use super::{Bank, DEAD, GRANTS, LEDGER};
-use crate::values::name;
+use crate::values::{name, update};
 
 /// Books the payment `a`, and returns a restored bank that has it unhandled and has no handler yet.
 fn restored(expiry: Option<u64>) -> Bank {
@@ -82,6 +83,22 @@ fn a_restored_message_that_expires_becomes_a_dead_letter_that_brings_back_its_pu
     bank.rig.define("in", &[("trigger", "first")]);
     bank.pass(2);
     bank.assert_booked(&["a"]);
+}
+
+#[test]
+fn a_restored_message_that_expires_while_its_plugin_is_removed_becomes_a_dead_letter() {
+    for is_altered in [false, true] {
+        let mut bank = restored(Some(5_000));
+        bank.serve(&[], &[]);
+        if is_altered {
+            bank.rig.process("teller", &[("batch", "2")]);
+        }
+        let removal = update("teller", PluginState::Removed, &[], &[]);
+        bank.rig.update(removal).unwrap();
+        bank.pass(10);
+        assert_eq!(bank.rig.depth("in"), 0);
+        assert_eq!(bank.dead_letter().0, "in-doubt");
+    }
 }
 
 #[test]
