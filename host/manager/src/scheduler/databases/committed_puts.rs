@@ -4,8 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use oncue_core::definition::ProcessDefinition;
-use oncue_core::definition::Usage;
+use oncue_core::definition::{ProcessDefinition, Usage};
 use oncue_core::message::{Body, DeadLetter, DeadLetterReason, Sequence};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::process_table::ComponentState;
@@ -60,11 +59,11 @@ impl InboxUsers {
     }
 }
 
-/// Returns whether a process has neither a component nor a manifest. The process of a removed
-/// plugin stays defined if an operator has altered or paused it.
+/// Returns whether a process has neither a loaded component nor a manifest. The process of a
+/// removed plugin stays defined if an operator has altered or paused it.
 fn is_removed(catalog: &Catalog, process: &ProcessName) -> bool {
     catalog.processes.get(process).is_none_or(|it| {
-        matches!(it.component, ComponentState::Missing)
+        !matches!(it.component, ComponentState::Ready(..))
             && it.definition.base == ProcessDefinition::default().base
     })
 }
