@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use oncue_core::definition::DatabaseAttributes;
-use oncue_core::sql::Scalar;
+use oncue_core::sql::{Rows, Scalar};
 use oncue_postgres::{ConnectError, Endpoint};
 
 use crate::Passwords;
@@ -15,8 +15,7 @@ use crate::values::parameter;
 const FACTS: &str = "SELECT current_setting('server_version'),
     current_setting('server_version_num')::integer / 10000,
     current_setting('transaction_read_only')::boolean,
-    CASE WHEN NOT pg_is_in_recovery()
-    THEN extract(epoch FROM pg_postmaster_start_time())::text END";
+    CASE WHEN NOT pg_is_in_recovery() THEN timestamptz_send(pg_postmaster_start_time()) END";
 
 /// The statement that terminates a server session if the session is still in the same transaction.
 /// It returns whether the session was computing or waiting for a lock. A commit that waits for a
@@ -100,7 +99,7 @@ impl Connector {
         }
         connection.facts = Facts {
             version,
-            started: text(facts, 3)?,
+            started: start_time(facts, 3)?,
             identity: None,
             inbox: None,
         };
@@ -130,5 +129,15 @@ impl Connector {
             field(results.first(), 0),
             Ok(Scalar::Boolean(true))
         ))
+    }
+}
+
+/// Returns the server's start time from `column` as an opaque string, or `None` if it is NULL. The
+/// column holds the timestamp's binary form, which does not depend on `DateStyle` or `TimeZone`.
+pub(crate) fn start_time(result: Option<&Rows>, column: usize) -> Result<Option<String>, Fault> {
+    match field(result, column)? {
+        Scalar::Bytes(time) => Ok(Some(format!("{time:x}"))),
+        Scalar::Null => Ok(None),
+        _ => Err(Fault::Unexpected),
     }
 }

@@ -33,7 +33,6 @@ impl OpenTransaction {
         let connection = self.lease.connection()?;
         connection.command("RESET ROLE")?;
         connection.command("RESET ALL")?;
-        queue_settings(connection, timeout, batch.idle_limit)?;
-        connection.command("SET LOCAL array_nulls = on")
+        queue_settings(connection, timeout, batch.idle_limit)
     }
 }

@@ -8,7 +8,7 @@ use oncue_manager::contract::database::{Begin, Begun, InboxKey};
 use super::batch::{Batch, HAS_DEFERRABLE_TRIGGER};
 use super::{OpenTransaction, host_timeout};
 use crate::connection::{Connection, field, text};
-use crate::connector::Backend;
+use crate::connector::{Backend, start_time};
 use crate::fault::Fault;
 use crate::inbox::{self, Inbox};
 use crate::pool::{Pool, Purpose};
@@ -19,26 +19,25 @@ use crate::wire::Parameter;
 /// The statements that make the text format of values independent of the server's defaults. Like
 /// all of the host's settings, they apply to one transaction only, as a connection pooler requires.
 /// They use `SET LOCAL`, which costs the server less than half as much as a call of `set_config`.
-const FORMATS: [&str; 4] = [
+const FORMATS: [&str; 5] = [
     "SET LOCAL client_encoding = 'UTF8'",
     "SET LOCAL DateStyle = 'ISO'",
     "SET LOCAL IntervalStyle = 'postgres'",
     "SET LOCAL extra_float_digits = 1",
+    // A NULL in an array would otherwise become the text "NULL".
+    "SET LOCAL array_nulls = on",
 ];
 
 /// The query that reads the server session's identity and settings, and the inbox table's file
 /// path. It runs after the transaction has locked its inbox rows, so the table cannot be replaced
 /// meanwhile.
 ///
-/// The query also has two side effects. It reseeds `random()`, because `DISCARD ALL` does not undo
-/// an earlier handler's `setseed`. It turns `array_nulls` on, because a NULL in an array would
-/// otherwise become the text "NULL".
+/// The query also reseeds `random()` with `$2`, because `DISCARD ALL` does not undo an earlier
+/// handler's `setseed`. It avoids casts and operators, which are expensive to parse and plan.
 const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filepath($1),
     current_setting('transaction_read_only'), current_setting('transaction_isolation'),
-    current_setting('synchronous_commit'), extract(epoch FROM pg_postmaster_start_time())::text,
-    setseed(uuid_hash_extended(gen_random_uuid(), 0) / 2 ^ 63::float8),
-    CASE current_setting('array_nulls') WHEN 'off' THEN set_config('array_nulls', 'on', true) END,
-    current_user::text";
+    current_setting('synchronous_commit'), timestamptz_send(pg_postmaster_start_time()),
+    current_user, setseed($2)";
 
 /// The SQLSTATE for a table that does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
@@ -90,6 +89,12 @@ pub(super) fn queue_limit(
     // The server's settings are 32-bit numbers, and 0 would turn a limit off.
     let limit = limit.clamp(1, i32::MAX as u64);
     connection.command(&format!("SET LOCAL {name} = {limit}"))
+}
+
+/// Returns an unpredictable argument for `setseed`, which accepts numbers from -1 to 1.
+fn random_seed() -> f64 {
+    let bits = getrandom::u64().expect("the operating system gives random bytes");
+    bits.cast_signed() as f64 / i64::MAX as f64
 }
 
 type Claimed = (String, Vec<InboxKey>);
@@ -165,7 +170,7 @@ impl OpenTransaction {
             (Some(inbox), keys) => inbox::claim(connection, &inbox.table, keys, retention)?,
         }
         let table = inbox.map_or(Parameter::Null, |it| parameter(&it.table));
-        connection.query(SESSION, &[table], 0)?;
+        connection.query(SESSION, &[table, parameter(random_seed())], 0)?;
         let results = connection.run(host_timeout(&attributes)).await?;
         let row = results.last();
         let (Scalar::Integer(process), Scalar::Timestamptz(started)) =
@@ -176,12 +181,12 @@ impl OpenTransaction {
         let session = Session {
             server: connection.server,
             process: *process,
-            role: text(row, 9)?,
+            role: text(row, 7)?,
             isolation: text(row, 4)?,
             is_read_only: text(row, 3)?.as_deref() == Some("on"),
         };
         let is_still_standby = session.is_read_only && connection.facts.started.is_none();
-        let is_same_server = is_still_standby || text(row, 6)? == connection.facts.started;
+        let is_same_server = is_still_standby || start_time(row, 6)? == connection.facts.started;
         self.lease.backend = Some(Backend {
             server: session.server,
             process: session.process,
