@@ -38,16 +38,16 @@ const BEFORE_TRIGGERS: &str = "SELECT pg_catalog.set_config('oncue.inbox_updates
 /// The statement that declares a cursor to guard the commit against the handler's deferred
 /// triggers. `COMMIT` runs a `WITH HOLD` cursor's query after those triggers.
 ///
-/// The query reapplies the settings of [`Connection::require_durability`]. It also fails, with `$3`
-/// in the error message, if a trigger has updated the inbox table `$1`. That check is skipped if a
-/// trigger has erased the saved update count with `RESET ALL`. Deletions need no check, because the
-/// table's own trigger refuses them.
+/// The query reapplies the settings of [`Connection::require_durability`]. If a trigger has updated
+/// the inbox table `$1`, the query uses `$3` as an invalid setting, and so fails with `$3` in the
+/// error message. That check is skipped if a trigger has erased the saved update count with
+/// `RESET ALL`. Deletions need no check, because the table's own trigger refuses them.
 const LAST_STEP: &str = "DECLARE oncue_commit NO SCROLL CURSOR WITH HOLD FOR SELECT
     pg_catalog.set_config('synchronous_commit', $2, true),
-    pg_catalog.set_config('client_min_messages', 'warning', true),
-    (CASE WHEN pg_catalog.current_setting('oncue.inbox_updates') NOT IN ('',
-        pg_catalog.pg_stat_get_xact_tuples_updated($1::pg_catalog.regclass)::pg_catalog.text)
-    THEN $3 END)::integer";
+    pg_catalog.set_config('client_min_messages',
+        CASE WHEN pg_catalog.current_setting('oncue.inbox_updates') NOT IN ('',
+            pg_catalog.pg_stat_get_xact_tuples_updated($1::pg_catalog.regclass)::pg_catalog.text)
+        THEN $3 ELSE 'warning' END, true)";
 
 /// Queues statements that save the handler's current SQL role and then run `RESET ROLE`.
 /// [`queue_commit`] restores the saved role.
