@@ -76,6 +76,12 @@ impl MemoryStore {
         Self::over(Model::new(origin, max_bytes), recovered, max_bytes, 1)
     }
 
+    /// Skips a range of sequence numbers, as a store does that is restored from a backup.
+    pub fn skip_range(&self) {
+        let range = 1 << crate::embedded::SEQUENCE_BITS;
+        self.next.0.fetch_add(range, Ordering::Relaxed);
+    }
+
     /// Simulates a restart by moving all data into a new store, in the state in which a durable
     /// store would recover it. `unclean` simulates a crash. This store is left closed and empty.
     #[must_use]

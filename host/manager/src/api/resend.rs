@@ -92,10 +92,10 @@ fn edited(mut original: Header, mut options: PutOptions, unset: &[String]) -> Pu
 /// have committed. The copy would have a new id, so the inbox table would not recognize it as a
 /// duplicate and the transaction would run again.
 fn check_not_in_doubt(original: &Message, to: &QueueName) -> Result<(), ApiError> {
-    // A channel's in-doubt dead letters name no task.
+    // A channel's in-doubt dead letters name neither a task nor a process.
     let is_in_doubt = original.dead_letter.as_deref().is_some_and(|record| {
         matches!(record.reason, DeadLetterReason::InDoubt)
-            && record.task.is_some()
+            && (record.task.is_some() || record.process.is_some())
             && record.queue == *to
     });
     if !is_in_doubt {

@@ -12,7 +12,6 @@ use oncue_store::{Due, DueWhat, StoreError};
 
 use super::catalog::Catalog;
 use super::context::Context;
-use super::databases::RestoredExpiry;
 use super::progress_alarms::Stalls;
 use crate::observe::metrics::By;
 use crate::observe::traces::Span;
@@ -87,8 +86,7 @@ impl DueMessages {
                 return Some(now.after(super::declared::RECHECK));
             }
             let owner = cx.shared.new_owner();
-            let restored = RestoredExpiry::new(&cx.catalog);
-            let dues = match claim_batch(&cx.shared, &restored, owner, now) {
+            let dues = match claim_batch(&cx.shared, owner, now) {
                 Ok(None) => return next,
                 Ok(Some(dues)) => dues,
                 Err(error) => {
@@ -99,7 +97,7 @@ impl DueMessages {
                 }
             };
             let mut spans = Vec::new();
-            let settle = |due| self.settle(cx, &restored, stalls, due, &mut spans);
+            let settle = |due| self.settle(cx, stalls, due, &mut spans);
             let settles = Vec::from_iter(dues.into_iter().map(settle));
             if !settles.is_empty() {
                 cx.commits.settle(owner, settles, spans);
@@ -117,7 +115,8 @@ impl DueMessages {
         message: &Message,
     ) -> Option<Disposition> {
         let record = message.dead_letter.as_deref()?;
-        if !self.keeps_expired_dead_letters {
+        // A restored dead letter may have been redriven and committed after the backup.
+        if !self.keeps_expired_dead_letters && !catalog.shared.is_restored(message) {
             let (id, from) = (message.header.id, &record.queue);
             tracing::warn!(%queue, %id, %from, "deleting a dead letter, because it has expired");
             return None;
@@ -129,14 +128,7 @@ impl DueMessages {
 
     /// Decides what happens to a message whose delay, lease or time to live has ended, and adds its
     /// trace spans to `spans`.
-    fn settle(
-        &self,
-        cx: &Context,
-        restored: &RestoredExpiry<'_>,
-        stalls: &mut Stalls,
-        due: Due,
-        spans: &mut Vec<Span>,
-    ) -> Settle {
+    fn settle(&self, cx: &Context, stalls: &mut Stalls, due: Due, spans: &mut Vec<Span>) -> Settle {
         let (queue, message, what) = (due.queue, due.message, due.what);
         let sequence = message.header.id.sequence;
         let free = Disposition::Requeue(message.attempts);
@@ -145,7 +137,10 @@ impl DueMessages {
             DueWhat::Lease if canary("lease-end-not-charged") => free,
             DueWhat::Expiry => {
                 let kept = self.keep_expired(&cx.catalog, &queue, &message);
-                let kept = kept.or_else(|| restored.keep(&queue, &message));
+                let kept = kept.or_else(|| {
+                    cx.shared
+                        .keep_restored(&queue, &message, DeathReason::Expired)
+                });
                 let kept = kept.or_else(|| cx.shared.keep_if_expiry_outdated(&queue, &message));
                 if let Some(disposition) = kept {
                     cx.shared.settled(&queue, [sequence]);
@@ -205,7 +200,6 @@ impl DueMessages {
 /// of being returned. The batch ends early if that list is full.
 fn claim_batch(
     shared: &ManagerState,
-    restored: &RestoredExpiry<'_>,
     owner: OwnerId,
     now: Timestamp,
 ) -> Result<Option<Vec<Due>>, StoreError> {
@@ -221,9 +215,9 @@ fn claim_batch(
         let is_last = dues.len() < max;
         claimed += dues.len();
         for due in dues {
-            batch.extend(match restored.handler(&due.queue, &due.message) {
-                Some(_) => Some(due),
-                None => shared.unless_declared_expiry(owner, due),
+            batch.extend(match shared.must_keep_restored(&due.queue, &due.message) {
+                true => Some(due),
+                false => shared.unless_declared_expiry(owner, due),
             });
         }
         if is_last || shared.declared.is_backlog_full(DeathReason::Expired) {

@@ -23,8 +23,7 @@ pub(super) async fn define(handle: &Handle) -> Result<(), ApiError> {
     out.await.map(drop)
 }
 
-/// Confirms that the database still has its inbox table, as an operator must after restoring a
-/// backup from before the first transaction. `origin` identifies the restored store.
+/// Accepts a restore, as an operator must. `origin` identifies the restored store.
 pub(super) async fn accept_restore(handle: &Handle, origin: u32) -> Result<(), ApiError> {
     let flags = pairs(&format!("accept-restore={origin:08x}"));
     let database = DatabasePatch::parse_flags(&flags).expect("valid attributes");

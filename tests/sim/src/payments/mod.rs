@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use oncue_core::message::DeadLetterReason;
 use oncue_core::time::Millis;
 use oncue_manager::ManualClock;
 use oncue_manager::contract::port::{PutOptions, PutRequest};
@@ -44,6 +45,7 @@ pub(crate) struct Payments {
     agenda: BTreeSet<(Millis, Chore)>,
     /// The last save, with the payments that it covers.
     saved: Option<(Save, BTreeSet<usize>)>,
+    was_restored: bool,
 }
 
 impl Scene for Payments {
@@ -82,6 +84,7 @@ impl Payments {
             bank,
             agenda: BTreeSet::new(),
             saved: None,
+            was_restored: false,
         }
     }
 
@@ -212,21 +215,19 @@ impl Payments {
         Ok(intents.first().map(|it| format!("intent {it} remains")))
     }
 
-    /// Releases the queues of a store that was restored from a backup without a record of the inbox
-    /// table. Every other store must serve its queues without an operator.
-    fn accept_early_backup(&mut self) -> Checked {
-        let mut has_unrecorded = false;
+    /// Releases the queues of a store that has restored messages. Every other store must serve its
+    /// queues without an operator.
+    fn accept_restore(&mut self) -> Checked {
+        let mut has_restored = false;
         let manager = self.fleet.manager(0);
         let store = manager.store();
         let own = store.next_id().origin;
         for queue in BOOKING {
             for found in read_queue(store, name(queue)).unwrap_or_default() {
-                let origin = found.message.header.id.origin;
-                let record = store.state("oncue/inbox", &format!("table/ledger/{origin:08x}"));
-                has_unrecorded |= origin != own && matches!(record, Ok(None));
+                has_restored |= found.message.header.id.origin != own;
             }
         }
-        if !has_unrecorded {
+        if !has_restored {
             return Ok(());
         }
         let accepted = manager.ask(async |handle| definitions::accept_restore(handle, own).await);
@@ -254,15 +255,29 @@ impl Payments {
         for _ in 0..2 {
             self.end(0, End::PowerCut);
             self.start(0)?;
-            self.accept_early_backup()?;
+            self.accept_restore()?;
             self.serve_everything()?;
         }
         let table = self.bank.database.table();
-        let census = Census {
+        let mut census = Census {
             booked: Vec::from_iter(table.iter().filter_map(|value| value.parse().ok())),
             announced: self.numbers_on(OUT)?,
-            dead: self.numbers_on(DEAD_LETTERS)?,
+            dead: Vec::new(),
         };
+        let letters = read_queue(self.fleet.manager(0).store(), name(DEAD_LETTERS));
+        for letter in self.expect(letters)? {
+            // An announcement that lost its id in a restore waits for an operator's redrive.
+            let record = letter.message.dead_letter.as_deref();
+            let is_announcement = self.was_restored
+                && record.is_some_and(|it| {
+                    it.reason == DeadLetterReason::InDoubt && it.queue == name(OUT)
+                });
+            let list = match is_announcement {
+                true => &mut census.announced,
+                false => &mut census.dead,
+            };
+            list.extend(label_of(&letter.body).parse::<usize>().ok());
+        }
         let checked = self.bank.books.lock().check(&census);
         checked.or_else(|(promise, detail)| self.fail(promise, detail))
     }

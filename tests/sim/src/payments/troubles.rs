@@ -165,6 +165,7 @@ impl Payments {
         self.end(0, End::Kill);
         self.bank.books.lock().restored(&covered);
         self.reach("restored");
+        self.was_restored = true;
         let (seed, machine) = (self.fleet.chance.u64(..), &mut self.fleet.nodes[0].machine);
         match save {
             Save::Copy(copy) => *machine = copy,

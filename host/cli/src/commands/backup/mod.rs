@@ -85,8 +85,8 @@ fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
             "the backup has the definition of {databases} but no database contents. A restore can \
              bring back messages whose database transactions were already committed. Each database \
              records handled messages in its inbox table, and the host skips a restored message \
-             that is listed there. Those records are kept only for inbox-retention. If an unlisted \
-             message is older than that, the host holds its queue until you set the database's \
+             that is listed there. Those records are kept only for inbox-retention. If a restored \
+             message is not listed, the host holds its queue until you set the database's \
              attribute accept-restore. A message that an application puts again is handled as a \
              new message",
             databases = number_of(reader.databases(), "database")

@@ -6,6 +6,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use oncue_core::message::Message;
 use oncue_core::names::DatabaseName;
 use parking_lot::Mutex;
 
@@ -25,6 +26,12 @@ impl ManagerState {
     #[inline]
     pub(crate) fn guards_restores(&self) -> bool {
         self.databases.guard.is_active.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a database may have committed a message before a restore or a repair.
+    #[inline]
+    pub(crate) fn is_restored(&self, message: &Message) -> bool {
+        self.guards_restores() && message.header.id.origin != own_origin(self)
     }
 
     /// Replaces the remembered grant.

@@ -1,6 +1,9 @@
-//! Remembers which inbox table the store uses, so that a restored store notices a different one.
+//! Holds a restored message that has no inbox row, and explains what the missing row shows.
 //!
-//! A missing row shows that a restored message was not handled only if the table is the one that
+//! Such a message always waits for an operator, because a request or another handler may have
+//! passed it on under a new id.
+//!
+//! A missing row shows that the message itself was not committed only if the table is the one that
 //! the original store used. There is one record per database and store origin, so a restored store
 //! never overwrites the records of its original. A backup from before the first transaction has no
 //! record, so a missing row then shows nothing. Neither does a missing row of a message that is
@@ -36,7 +39,8 @@ fn record_name(database: &DatabaseName, origin: u32) -> String {
 /// them could therefore commit a transaction twice.
 #[derive(Clone)]
 pub(crate) struct Mismatch {
-    pub(crate) database: DatabaseName,
+    /// The database whose `accept-restore` the queue waits for.
+    database: DatabaseName,
     /// The database's definition when the mismatch was detected. The mismatch is discarded if the
     /// definition changes.
     attributes: Option<Arc<DatabaseAttributes>>,
@@ -155,14 +159,22 @@ fn check_restored(
             let pruned = pools.and_then(|pools| pools.pruned_through(database));
             let is_retained = age < shortest_retention(shared, database, current)
                 && pruned.is_none_or(|through| through < key.put_time);
-            if is_retained || completed.contains(key) {
+            if completed.contains(key) {
                 return None;
             }
-            (
-                "may have deleted its records of their commits (the messages are older than its \
-                 current or a previous inbox-retention)",
-                "Remove the messages that were already handled, and run",
-            )
+            if is_retained {
+                (
+                    "cannot show whether a request or another handler passed them on under new ids \
+                     (its inbox table is intact, and recognises those that it committed itself)",
+                    "Remove any messages that were passed on and committed, and run",
+                )
+            } else {
+                (
+                    "may have deleted its records of their commits (the messages are older than \
+                     its current or a previous inbox-retention)",
+                    "Remove the messages that were already handled, and run",
+                )
+            }
         }
         Ok(Some(_)) => (
             "now has a different inbox table",
@@ -179,23 +191,33 @@ fn check_restored(
         Err(error) => return Some(error.to_string()),
     };
     let store = format!("{:08x}", own_origin(shared));
+    // The message may have been passed on to any database.
+    let unaccepted = match &attributes {
+        Some(it) if it.accept_restore == store => shared.unaccepted_database()?,
+        _ => database.clone(),
+    };
+    let attributes = match unaccepted == *database {
+        true => attributes,
+        false => shared.database_definitions.get(&unaccepted),
+    };
+    // The operator may have accepted the restore in the meantime.
     if (attributes.as_ref()).is_some_and(|it| it.accept_restore == store) {
-        return None;
+        return check_restored(shared, database, inbox, key, completed);
     }
     let why = format!(
         "queue \"{queue}\" has messages from before a restore or a repair, but database \
          \"{database}\" {problem}, so the messages could be committed twice. {fix} \"oncue \
-         database alter {database} accept-restore={store}\"",
+         database alter {unaccepted} accept-restore={store}\"",
         queue = key.queue
     );
     let mismatch = Mismatch {
-        database: database.clone(),
+        database: unaccepted,
         attributes,
         why: why.clone(),
     };
     let mismatches = &shared.databases.identities.mismatches;
     mismatches.lock().insert(key.queue.clone(), mismatch);
-    // Only the scheduler knows which other queues can lead to the database.
+    // Only the scheduler knows which other queues have restored messages.
     Some(format!(
         "{why}. That command applies to other queues too, so first run \"oncue explain {}\" to \
          list them",

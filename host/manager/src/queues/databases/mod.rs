@@ -3,6 +3,7 @@
 //!
 //! `host/docs/design/databases.md` explains the protocol.
 
+mod discards;
 pub(crate) mod effects;
 mod guard;
 pub(crate) mod identity;

@@ -9,7 +9,6 @@ use oncue_core::unit_of_work::Put;
 
 use super::admission::stored_priority;
 use crate::contract::error::ApiError;
-use crate::queues::databases::identity::own_origin;
 use crate::queues::{ManagerState, QueueState};
 
 /// Tracks how much room remains on `drop-head` queues during one redrive. Such a queue drops its
@@ -85,7 +84,7 @@ impl ManagerState {
     /// This applies to messages from before a restore, until an operator has confirmed that restore
     /// by setting `accept-restore` on every database.
     fn is_guarded_by_id(&self, message: &Message) -> bool {
-        self.unaccepted_database().is_some() && message.header.id.origin != own_origin(self)
+        self.is_restored(message) && self.unaccepted_database().is_some()
     }
 
     /// Returns a put that replaces a redriven dead letter with a new message, or `None` if the dead
@@ -111,10 +110,11 @@ impl ManagerState {
         // A new id would put the message behind the later messages of its group.
         let needs_priority = priority != message.header.priority && message.header.group.is_none();
         let needs_rules = never_arrived(record) && (is_retry_queue(queue) || needs_priority);
-        let is_replaced =
-            would_be_stranded(queue, message) || (needs_rules && !self.is_guarded_by_id(message));
+        // An inbox table still needs the id after the restore has been accepted.
+        let keeps_id = self.is_restored(message);
+        let is_replaced = would_be_stranded(queue, message) || (needs_rules && !keeps_id);
         // A handler's transactions and requests are deduplicated by the message's id.
-        let may_change_id = record.task.is_none() && message.header.group.is_none();
+        let may_change_id = !keeps_id && record.task.is_none() && message.header.group.is_none();
         let needs_persistence = queue.is_quorum() && !message.header.persistent && may_change_id;
         if !is_replaced && !needs_persistence {
             return Ok(None);

@@ -4,68 +4,25 @@
 
 use std::collections::BTreeSet;
 
-use oncue_core::definition::{ProcessDefinition, Usage};
+use oncue_core::definition::Usage;
 use oncue_core::message::{Body, DeadLetter, DeadLetterReason, Sequence};
 use oncue_core::names::{ProcessName, QueueName};
-use oncue_core::process_table::ComponentState;
 use oncue_core::unit_of_work::Put;
 use oncue_store::StoreError;
 use oncue_store::embedded::SEQUENCE_BITS;
 
-use super::restores::{has_dead_letter_exchange, is_relay};
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
 
-/// The processes whose messages can lead to a database commit, directly or through other handlers.
-/// If a message for such a process is put again, the database could commit its work twice.
-#[derive(Default)]
-pub(crate) struct InboxUsers {
-    /// The processes that rely on an inbox to handle each message once.
-    direct: BTreeSet<ProcessName>,
-    /// The processes that have no inbox table, but whose puts or failed messages are passed on.
-    /// Removed processes count too, because their grants are unknown.
-    relays: BTreeSet<ProcessName>,
-}
+/// The processes that look up each message in an inbox table before they handle it.
+pub(crate) struct InboxUsers(BTreeSet<ProcessName>);
 
 impl InboxUsers {
     pub(crate) fn of(catalog: &Catalog) -> Self {
-        let mut users = Self::default();
-        if !catalog.shared.guards_restores() {
-            return users;
-        }
-        for (name, process) in catalog.processes.iter() {
-            if process.attributes.grants.database.is_some() {
-                users.direct.insert(name.clone());
-            } else if is_relay(&process.attributes) {
-                users.relays.insert(name.clone());
-            }
-        }
-        for entry in catalog.queues.iter() {
-            if let Some(process) = &entry.attributes.process
-                && !users.includes(process)
-                && (entry.attributes.backout_queue.is_some()
-                    || is_removed(catalog, process)
-                    || has_dead_letter_exchange(&catalog.shared, &entry.name))
-            {
-                users.relays.insert(process.clone());
-            }
-        }
-        users
+        let processes = catalog.processes.iter();
+        let users = processes.filter(|(_, it)| it.attributes.grants.database.is_some());
+        Self(users.map(|(name, _)| name.clone()).collect())
     }
-
-    /// Returns whether a process commits with a database, or may pass messages to one that does.
-    pub(crate) fn includes(&self, process: &ProcessName) -> bool {
-        self.direct.contains(process) || self.relays.contains(process)
-    }
-}
-
-/// Returns whether a process has neither a loaded component nor a manifest. The process of a
-/// removed plugin stays defined if an operator has altered or paused it.
-fn is_removed(catalog: &Catalog, process: &ProcessName) -> bool {
-    catalog.processes.get(process).is_none_or(|it| {
-        !matches!(it.component, ComponentState::Ready(..))
-            && it.definition.base == ProcessDefinition::default().base
-    })
 }
 
 /// Prepares a put that was recovered from the handler's database, so that the store will accept it.
@@ -121,15 +78,16 @@ pub(super) fn reapplied(
     let is_from_copy = old.origin != new.origin || old.sequence >= new.sequence || is_before_start;
     // The put keeps its id if possible, so that the next handler's inbox recognizes it too.
     let keeps_id = is_free(shared, old.sequence, new.sequence);
+    let forwards = queue
+        .as_ref()
+        .is_some_and(|it| it.has_dead_letter_exchange());
     let attributes = queue.map(|queue| queue.attributes.load_full());
     let process = attributes.as_ref().and_then(|it| it.process.as_ref());
     let is_remote = attributes
         .as_ref()
         .is_some_and(|it| it.usage == Usage::Transmission);
-    let has_inbox = process.is_some_and(|it| inbox_users.direct.contains(it));
-    let is_passed_on = is_remote
-        || process.is_some_and(|it| inbox_users.relays.contains(it))
-        || (!has_inbox && has_dead_letter_exchange(shared, &put.queue));
+    let has_inbox = process.is_some_and(|it| inbox_users.0.contains(it));
+    let is_passed_on = is_remote || (!has_inbox && (process.is_some() || forwards));
     let problem = if !is_from_copy || put.dead_letter.is_some() {
         None
     } else if is_passed_on {
@@ -138,7 +96,7 @@ pub(super) fn reapplied(
              dead-lettered to avoid a duplicate that the next channel or handler could not detect. \
              If the message was already delivered, discard it; otherwise redrive it by its id"
         ))
-    } else if !keeps_id && has_inbox {
+    } else if !keeps_id {
         Some(format!(
             "a restore replaced the message's original id {old} with a new id, so the next handler \
              could commit the message a second time. Look for the original id in the table \

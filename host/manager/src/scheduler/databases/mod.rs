@@ -6,7 +6,6 @@
 //! A database is tracked once a task has used it or it has a message in doubt.
 
 mod committed_puts;
-mod expiry;
 mod health;
 mod resolve;
 mod restores;
@@ -24,8 +23,6 @@ use oncue_core::trigger::explain::{Condition, Explanation};
 use oncue_core::trigger::{self, ConditionSource, HoldReason, TaskId, Verdict};
 use oncue_core::unit_of_work::Unit;
 
-pub(super) use self::committed_puts::InboxUsers;
-pub(super) use self::expiry::RestoredExpiry;
 use self::health::Health;
 use self::restores::Restored;
 use super::alarms::Subject;

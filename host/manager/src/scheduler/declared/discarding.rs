@@ -114,10 +114,16 @@ impl Discarding {
         }) = next
         {
             let (sequence, before) = (message.header.id.sequence, unit.puts.len());
-            match shared.discard(&queue, &message, reason, &mut unit, &mut reservations) {
-                Ok(()) => {
-                    let disposition = Disposition::Remove;
-                    if reason == DeathReason::Expired {
+            let disposition = match shared.keep_restored(&queue.name, &message, reason) {
+                Some(kept) => Ok(kept),
+                None => shared
+                    .discard(&queue, &message, reason, &mut unit, &mut reservations)
+                    .map(|()| Disposition::Remove),
+            };
+            match disposition {
+                Ok(disposition) => {
+                    if reason == DeathReason::Expired && matches!(disposition, Disposition::Remove)
+                    {
                         expired += 1;
                         shared.remember(&queue.name, &message, &disposition, Settler::Timer);
                     }

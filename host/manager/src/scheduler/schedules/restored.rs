@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
+use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Put, RecordChange, RecordKind};
@@ -13,7 +13,6 @@ use oncue_store::Recovered;
 
 use super::stored::read_rows;
 use crate::scheduler::catalog::Catalog;
-use crate::scheduler::databases::InboxUsers;
 use crate::scheduler::rows::{delete_row, row};
 
 /// The prefix of the rows that record in which store each schedule was set. The value is that
@@ -59,18 +58,13 @@ impl RestoredSchedules {
     }
 
     /// Redirects the scheduled put for the time `due` to the dead-letter queue as `in-doubt`, if
-    /// that run may already have been handled before a restore or a repair. This applies only if
-    /// the queue's handler can cause a database commit, which would then be repeated. Other puts
-    /// are returned unchanged.
+    /// that run may already have been handled before a restore or a repair. This applies to every
+    /// queue of a store that has or had a database. Other puts are returned unchanged.
     pub(super) fn divert(&self, catalog: &Catalog, due: Timestamp, mut put: Put) -> Put {
-        if due > self.loaded || !self.queues.contains(&put.queue) {
-            return put;
-        }
-        let entry = catalog.queues.get(&put.queue);
-        let Some(process) = entry.and_then(|it| it.attributes.process.as_ref()) else {
-            return put;
-        };
-        if !InboxUsers::of(catalog).includes(process) {
+        if due > self.loaded
+            || !self.queues.contains(&put.queue)
+            || !catalog.shared.guards_restores()
+        {
             return put;
         }
         let detail = "this scheduled run may already have been handled before a restore or a \
@@ -78,11 +72,7 @@ impl RestoredSchedules {
             database, discard this message; otherwise redrive it by its id";
         let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
         tracing::warn!(%queue, message_id = %put.header.id, "{detail}");
-        let (reason, now) = (DeadLetterReason::InDoubt, catalog.shared.now());
-        let mut record = DeadLetter::of_channel(reason, queue, detail.to_owned(), now);
-        // A process without a task tells a redrive that the message has a new id.
-        record.process = Some(process.as_str().to_owned());
-        put.dead_letter = Some(record);
+        put.dead_letter = Some(catalog.shared.restored_record(queue, detail.to_owned()));
         (put.key, put.due, put.max_depth) = (None, None, None);
         put
     }

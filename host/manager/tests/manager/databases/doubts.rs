@@ -353,6 +353,18 @@ fn a_put_that_loses_its_id_in_a_restore_does_not_reach_another_database_handler(
 }
 
 #[test]
+fn a_put_that_loses_its_id_in_a_restore_does_not_wait_for_a_later_handler() {
+    let mut bank = restored(|new| {
+        new.rig.define("out", &[]);
+    });
+    bank.pass(2);
+    assert_eq!(
+        (bank.dead_letter().0, bank.rig.depth("out")),
+        ("in-doubt", 0)
+    );
+}
+
+#[test]
 fn a_put_that_is_applied_again_does_not_pass_a_relay_a_channel_or_a_delay_queue() {
     let relayed = restored(|new| {
         let relay = [("grants.put", "far")];
@@ -424,8 +436,12 @@ fn a_dead_letter_exchange_does_not_pass_a_restored_message_to_a_database() {
 
 #[test]
 fn a_scheduled_run_that_a_restore_repeats_does_not_reach_a_database() {
-    for (is_restored, depths) in [(false, (1, 0)), (true, (0, 1))] {
-        let mut old = Bank::serving(&[], &[]);
+    let serving = || Bank::serving(&[], &[]);
+    for (mut old, is_restored, depths) in [
+        (serving(), false, (1, 0)),
+        (serving(), true, (0, 1)),
+        (Bank::new(), true, (0, 1)),
+    ] {
         old.rig.define("in", &[("schedule", "* * * * *")]);
         if is_restored {
             let origin = RecordChange {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use oncue_core::declared::ArgumentValue::Text;
+use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, StateWrite, Unit};
 use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::database::simulated::ROWS_KEPT_FOR;
@@ -36,8 +36,7 @@ fn restored_without_database(expiry: Option<u64>, is_saved: fn(&String) -> bool)
     let header = old.rig.browse("in")[0].message.header.clone();
     old.run();
     let memory = Arc::new(MemoryStore::new(2, 1 << 30));
-    let end = old.store.next_id().sequence;
-    while memory.next_id().sequence < end {}
+    memory.skip_range();
     let keys = old.store.state_keys("oncue/inbox", None, 10).unwrap();
     let writes = keys.into_iter().filter(is_saved).map(|key| StateWrite {
         namespace: "oncue/inbox".to_owned(),
@@ -186,7 +185,10 @@ fn a_restored_message_that_was_committed_from_another_queue_is_not_handled_again
 
 #[test]
 fn restored_messages_wait_for_an_operator_if_they_may_have_been_passed_on_under_new_ids() {
-    let routes: [fn(&mut Bank); 3] = [
+    let routes: [fn(&mut Bank); 5] = [
+        // Any handler may have sent a request, or may have had other grants.
+        |bank| bank.serve(&[], &[]),
+        |bank| bank.rig.plugin("first", &[], &[("in", &[])]),
         |bank| bank.serve(&[], &[("backout-queue", "relayed")]),
         |bank| bank.serve(&[], &[("backout-queue", "delay")]),
         |bank| {
@@ -200,12 +202,34 @@ fn restored_messages_wait_for_an_operator_if_they_may_have_been_passed_on_under_
         bank.rig.plugin("next", GRANTS, &[("booked", &[])]);
         bank.rig
             .plugin("relay", &[("grants.put", "booked")], &[("relayed", &[])]);
+        bank.database.edit_inbox(|rows| rows.clear());
         route(&mut bank);
         bank.rig.define("in", &[("trigger", "first")]);
-        assert_eq!(bank.rig.waiting(), 0);
-        bank.define(&[("accept-restore", "00000002")]);
-        assert_eq!(bank.rig.waiting(), 1);
+        bank.pass(20);
+        assert_eq!((bank.database.table().len(), bank.rig.depth("in")), (1, 1));
+        assert_held_until_accepted(bank);
     }
+}
+
+#[test]
+fn a_restored_message_that_expires_without_a_handler_is_kept_only_if_there_is_a_database() {
+    let plain = restored_without_database(Some(5_000), |_| false);
+    for (mut bank, kept) in [(restored(Some(5_000)), 1), (plain, 0)] {
+        bank.pass(10);
+        assert_eq!((bank.rig.depth("in"), bank.rig.depth(DEAD)), (0, kept));
+    }
+}
+
+#[test]
+fn a_restored_message_that_overflows_becomes_a_dead_letter_under_its_own_id() {
+    let mut bank = restored(None);
+    let id = bank.rig.browse("in")[0].message.header.id;
+    crate::declared::declare(&mut bank.rig, "short", &[("x-max-length", Integer(1))]);
+    move_first(&bank, "short");
+    bank.rig.put("short", "b");
+    bank.pass(2);
+    assert_eq!(bank.dead_letter().0, "in-doubt");
+    assert_eq!(bank.rig.browse(DEAD)[0].message.header.id, id);
 }
 
 /// Deploys a relay for the queue `in`, and returns the number of tasks that have started.

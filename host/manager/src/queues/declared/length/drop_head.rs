@@ -172,7 +172,11 @@ impl ManagerState {
             };
             claimed = (taken.iter()).fold(claimed, |length, it| length.with(it.header.size));
             for message in &taken {
-                if redriven.remove(&message.header.id.sequence) {
+                let was_redriven = redriven.remove(&message.header.id.sequence);
+                if self.must_keep_restored(&queue.name, message) {
+                    continue;
+                }
+                if was_redriven {
                     self.declared.losses.note(&queue.name, Loss::Redriven, now);
                 } else if demand.is_limited_by_memory && arguments.dead_letter_exchange.is_none() {
                     self.declared.losses.note(&queue.name, Loss::Unsent, now);
