@@ -58,6 +58,12 @@ pub(crate) enum Refusal {
     )]
     AfterLocalSetting,
     #[error(
+        "the statement is refused, because a stored function created the temporary table \"{0}\" \
+         with ON COMMIT, which takes effect only when the message commits. Drop the table before \
+         the nested transaction commits"
+    )]
+    AfterTemporaryTable(String),
+    #[error(
         "ON COMMIT DELETE ROWS is refused, because a handler's commit only releases a savepoint \
          and would leave the rows in the table; empty the table with TRUNCATE instead"
     )]

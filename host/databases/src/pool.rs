@@ -4,7 +4,7 @@
 //! processes, by starting no more tasks than the pool has connections.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use oncue_core::definition::DatabaseAttributes;
@@ -46,6 +46,8 @@ pub(crate) struct Pool {
     pub(crate) sessions: CheckedSessions,
     pub(crate) replication: Arc<Replication>,
     pub(crate) pruned: Arc<Pruned>,
+    /// Whether a session could not be reset between two calls, which turns batching off.
+    pub(crate) has_failed_reset: AtomicBool,
     connector: Connector,
     handlers: Arc<Semaphore>,
     maintenance: Arc<Semaphore>,
@@ -68,6 +70,7 @@ impl Pool {
             sessions: CheckedSessions::default(),
             replication: Arc::default(),
             pruned: Arc::default(),
+            has_failed_reset: AtomicBool::new(false),
             connector: Connector::new(&attributes, passwords),
             handlers: Arc::new(Semaphore::new(attributes.pool_size as usize)),
             maintenance: Arc::new(Semaphore::new(1)),

@@ -73,3 +73,39 @@ fn the_settings_of_a_stored_function_end_with_its_call() {
     scene.host.wait_for_depth(REPORTS, 2);
     assert_eq!(scene.notes(), "1");
 }
+
+const BOOK: &str = "CREATE FUNCTION book(id int) RETURNS void LANGUAGE plpgsql AS $$BEGIN
+    CREATE TEMP TABLE IF NOT EXISTS stage (n int) ON COMMIT DROP;
+    INSERT INTO stage VALUES (id); INSERT INTO notes SELECT sum(n) FROM stage; END$$";
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn the_temporary_objects_of_a_stored_function_end_with_its_call() {
+    let scene = Scene::start("batch = 10", &[]);
+    scene.server.psql(BOOK);
+    scene.server.psql(
+        "CREATE FUNCTION leave() RETURNS void LANGUAGE plpgsql AS $$BEGIN
+         EXECUTE 'DECLARE c CURSOR FOR TABLE stage'; EXECUTE 'PREPARE p AS SELECT 1'; END$$",
+    );
+    let bodies = [1, 2, 3].map(|id| json!([format!("SELECT book({id}), leave()")]).to_string());
+    let bodies = bodies.each_ref().map(String::as_str);
+    scene.host.put_together(QUEUE, &bodies);
+    scene.host.wait_for_depth(REPORTS, 3);
+    assert_eq!(scene.notes(), "1 2 3");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_statement_is_refused_if_a_stored_functions_table_outlasts_its_commit() {
+    let scene = Scene::start("batch = 1", &[]);
+    scene.server.psql(BOOK);
+    let [first, second, third] = [1, 2, 3].map(|id| format!("SELECT book({id})"));
+    let steps = json!(["@begin", first, "@commit", "@begin", second, "@rollback"]);
+    let wanted = ["ok", "ok", "ok", "ok", "refused", "ok"];
+    assert_eq!(errors(&scene.run(steps)), wanted);
+
+    let own = "CREATE TEMP TABLE kept ()";
+    let steps = json!(["@begin", own, second, "DROP TABLE stage", "@commit", third]);
+    assert_eq!(errors(&scene.run(steps)), ["ok"; 6]);
+    assert_eq!(scene.notes(), "1 2 3");
+}

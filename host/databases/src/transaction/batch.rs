@@ -1,11 +1,29 @@
-//! Keeps the settings that a stored function makes from reaching other calls of a batch.
+//! Keeps the session state that a stored function leaves from reaching other calls of a batch.
 //!
-//! The host cannot detect such settings, because PostgreSQL does not list custom ones. It therefore
-//! resets all settings between calls.
+//! The host cannot detect all such state, so it resets the session between calls. Advisory locks
+//! are deliberately kept, because they may protect work that has not committed yet.
 
-use super::OpenTransaction;
-use super::begin::queue_settings;
+use std::sync::atomic::Ordering;
+
+use oncue_core::sql::SqlError;
+
+use super::begin::{queue_settings, random_seed};
+use super::{Failure, OpenTransaction};
 use crate::fault::Fault;
+
+/// The statements that replace `DISCARD ALL`, which cannot run in a transaction. Cursors are closed
+/// first, because an open cursor prevents its table from being dropped.
+const RESETS: [&str; 6] = [
+    "CLOSE ALL",
+    "RESET ROLE",
+    "RESET ALL",
+    "DEALLOCATE ALL",
+    "DISCARD TEMP",
+    "DISCARD SEQUENCES",
+];
+
+/// The SQLSTATE with which `DISCARD TEMP` fails if a table has a pending deferred constraint check.
+const OBJECT_IN_USE: &str = "55006";
 
 /// The query for whether the database has a trigger that can run at the commit. Such a trigger
 /// would see the settings of a batch's last call, so each message needs its own transaction.
@@ -17,22 +35,44 @@ pub(super) struct Batch {
     /// The idle-in-transaction timeout, in milliseconds.
     pub(super) idle_limit: u64,
     pub(super) has_deferrable_trigger: bool,
-    /// Whether a call has used the connection since the settings were last reset.
+    /// Whether a call has used the connection since the session was last reset.
     pub(super) needs_reset: bool,
 }
 
 impl OpenTransaction {
-    /// Queues the statements that restore the role and settings with which the transaction began.
+    /// Queues the statements that restore the session state with which the transaction began.
     /// They must precede the next call's savepoint, or a rollback would undo them.
-    pub(super) fn reset_settings(&mut self) -> Result<(), Fault> {
+    pub(super) fn reset_session(&mut self) -> Result<(), Fault> {
         let Some(batch) = self.batch.as_mut().filter(|it| it.needs_reset) else {
             return Ok(());
         };
         batch.needs_reset = false;
         let timeout = self.lease.pool.attributes.statement_timeout;
         let connection = self.lease.connection()?;
-        connection.command("RESET ROLE")?;
-        connection.command("RESET ALL")?;
+        RESETS.iter().try_for_each(|it| connection.command(it))?;
+        // The offset skips the row, which would count against the handler's result limits.
+        let seed = random_seed();
+        connection.command(&format!("SELECT pg_catalog.setseed({seed}) OFFSET 1"))?;
         queue_settings(connection, timeout, batch.idle_limit)
+    }
+
+    /// Turns batching off for the database if `failure` shows that the session cannot be reset.
+    /// Otherwise every retry of the batch would fail in the same way.
+    pub(super) fn note_failed_reset(&self, failure: &Failure) {
+        if let Failure::Other(Fault::Server(error)) | Failure::Handler(SqlError::Server(error)) =
+            failure
+            && self.batch.is_some()
+            && error.sqlstate == OBJECT_IN_USE
+        {
+            let pool = &self.lease.pool;
+            pool.has_failed_reset.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether each message needs its own transaction, whatever its statements are.
+    pub(super) fn forbids_batching(&self) -> bool {
+        self.batch.as_ref().is_some_and(|it| {
+            it.has_deferrable_trigger || self.lease.pool.has_failed_reset.load(Ordering::Relaxed)
+        })
     }
 }

@@ -92,7 +92,7 @@ pub(super) fn queue_limit(
 }
 
 /// Returns an unpredictable argument for `setseed`, which accepts numbers from -1 to 1.
-fn random_seed() -> f64 {
+pub(super) fn random_seed() -> f64 {
     let bits = getrandom::u64().expect("the operating system gives random bytes");
     bits.cast_signed() as f64 / i64::MAX as f64
 }

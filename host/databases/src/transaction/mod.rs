@@ -99,6 +99,7 @@ impl OpenTransaction {
     }
 
     fn report(&self, failure: Failure) -> DatabaseError {
+        self.note_failed_reset(&failure);
         match failure {
             Failure::Handler(error) => DatabaseError::Statement(error),
             Failure::Other(fault) => fault.report(&self.lease.pool.name),
@@ -220,15 +221,14 @@ impl Transaction for OpenTransaction {
         // This fails only if the connection is unusable, which the next request reports.
         drop(self.end_call(change != CallSavepoint::RollBack));
         if change == CallSavepoint::Set {
-            drop(self.reset_settings());
+            drop(self.reset_session());
         }
         self.owes_savepoint = change == CallSavepoint::Set;
         self.session.note_call(change);
     }
 
     fn has_changed_session(&self) -> bool {
-        let batch = self.batch.as_ref();
-        self.session.is_changed || batch.is_some_and(|it| it.has_deferrable_trigger)
+        self.session.is_changed || self.forbids_batching()
     }
 
     fn is_aborted(&self) -> bool {

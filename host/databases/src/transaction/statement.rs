@@ -82,6 +82,7 @@ impl OpenTransaction {
             SqlAction::Commit => {
                 self.release(&Owner::Nested)?;
                 self.session.has_finished_work = true;
+                self.session.needs_table_check |= self.savepoints.find(&Owner::Nested).is_none();
             }
             SqlAction::Rollback => self.undo(&Owner::Nested).await?,
             SqlAction::Query {
