@@ -100,10 +100,12 @@ class _Loop(asyncio.BaseEventLoop):
 
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> Any:
         """There are no threads, so the function runs on the loop as a simulated worker."""
-        workers = getattr(executor or self._default_executor, "_simulated_workers", self._workers)
+        # An executor may override `submit`, and expects the function to have run at its shutdown.
+        executor = executor or self._default_executor
+        future = executor.submit(func, *args) if executor else None
 
         async def call() -> Any:
-            return workers.run(lambda: func(*args))
+            return future.result() if future else self._workers.run(lambda: func(*args))
 
         return self.create_task(call())
 

@@ -1,6 +1,7 @@
 """A file system in memory, since the host gives a handler no files. It has the read-only files that
 `archive` adds, and a writable `/tmp`, which lasts as long as the instance. During the build, paths
-outside `/tmp` still refer to the real files."""
+outside `/tmp` still refer to the real files. Permissions are stored but, as for the root user, not
+enforced."""
 
 import _io
 import builtins
@@ -27,14 +28,57 @@ FLAGS = {
     "x": os.O_CREAT | os.O_EXCL,
     "a": os.O_CREAT | os.O_APPEND,
 }
+UMASK = 0o022
 
-# A folder is a dictionary, a temporary file is a bytearray, and a read-only file is a tuple of its
-# size and its compressed content.
-Node = dict[str, Any] | bytearray | tuple[int, bytes]
-_root: dict[str, Any] = {"tmp": {}}
 _open: dict[int, "_File"] = {}
 _descriptors = itertools.count(FIRST_DESCRIPTOR)
+_inodes = itertools.count(1)
 _is_building = True
+_latest_time = PACKED_AT * 10**9
+
+
+def _now() -> int:
+    """Returns a new timestamp in nanoseconds. No two are equal, even as floats, because `filecmp`
+    and caches assume that files with the same size and time have the same content."""
+    global _latest_time
+    # Reading the clock during the build would make each instance import the project again.
+    _latest_time = max(_latest_time + 1000, 0 if _is_building else time.time_ns())
+    return _latest_time
+
+
+class _Inode:
+    """The metadata of a temporary file or folder."""
+
+    def __init__(self, permissions: int) -> None:
+        self.number, self.links = next(_inodes), 1
+        self.permissions = stat.S_IMODE(permissions) & ~UMASK
+        self.accessed = self.modified = self.changed = _now()
+
+    def touch(self) -> None:
+        self.modified = self.changed = _now()
+
+
+class _Content(_Inode, bytearray):
+    pass
+
+
+class _Folder(_Inode, dict[str, Any]):
+    def link(self, name: str, node: _Inode) -> None:
+        if name in self:
+            self.unlink(name)
+        self[name], node.links, node.changed = node, 1, _now()
+        self.touch()
+
+    def unlink(self, name: str) -> _Inode:
+        node: _Inode = self.pop(name)
+        node.links = 0
+        self.touch()
+        return node
+
+
+# A folder is a dictionary. A read-only file is a tuple of its size and its compressed content.
+Node = dict[str, Any] | _Content | tuple[int, bytes]
+_root: dict[str, Any] = {"tmp": _Folder(0o777)}
 
 
 def _error(number: int, path: object = None) -> OSError:
@@ -43,21 +87,40 @@ def _error(number: int, path: object = None) -> OSError:
 
 
 def _absolute(path: Any) -> str:
-    return os.path.normpath(os.path.join("/", os.fsdecode(path)))
+    return os.path.normpath("/" + os.fsdecode(path).lstrip("/"))
 
 
 def _is_temporary(path: Any) -> bool:
     return f"{_absolute(path)}/".startswith(f"{TEMPORARY}/")
 
 
+def _text(path: Any) -> str:
+    if not (text := os.fsdecode(path)):
+        raise _error(errno.ENOENT, path)
+    if "\0" in text:
+        raise ValueError("embedded null byte")
+    return text
+
+
 def _find(path: Any) -> Node:
-    node: Node = _root
-    for name in filter(None, _absolute(path).split("/")):
-        if not isinstance(node, dict):
+    if isinstance(path, int):
+        return _file(path).node
+    nodes: list[Node] = [_root]
+    for name in _text(path).split("/"):
+        if not isinstance(folder := nodes[-1], dict):
             raise _error(errno.ENOTDIR, path)
-        if name not in node:
+        if name == "..":
+            nodes = nodes[:-1] or nodes
+        elif name in folder:
+            nodes.append(folder[name])
+        elif name not in ("", "."):
             raise _error(errno.ENOENT, path)
-        node = node[name]
+    return nodes[-1]
+
+
+def _inode(path: Any) -> _Inode:
+    if not isinstance(node := _find(path), _Inode):
+        raise _error(errno.EROFS, path)
     return node
 
 
@@ -67,12 +130,14 @@ def _folder(path: Any) -> dict[str, Any]:
     return node
 
 
-def _writable(path: Any) -> tuple[dict[str, Any], str]:
+def _writable(path: Any) -> tuple[_Folder, str]:
     """Returns the folder and the name of a path that may be created or removed."""
-    parent, name = os.path.split(_absolute(path))
-    if not _is_temporary(parent):
+    parent, name = os.path.split(_text(path).rstrip("/"))
+    if not (_is_temporary(parent) and isinstance(folder := _folder(parent), _Folder)):
         raise _error(errno.EROFS, path)
-    return _folder(parent), name
+    if name in (".", ".."):
+        raise _error(errno.EINVAL, path)
+    return folder, name
 
 
 def add(path: str, content: bytes) -> int:
@@ -86,13 +151,21 @@ def add(path: str, content: bytes) -> int:
 
 
 class _File(io.RawIOBase):
-    def __init__(self, content: bytearray, flags: int) -> None:
-        self.content, self._flags, self._position = content, flags, 0
+    def __init__(self, node: _Content | tuple[int, bytes], flags: int) -> None:
+        self.node, self._flags, self._position = node, flags, 0
+        self.content: Any = zlib.decompress(node[1]) if isinstance(node, tuple) else node
         self._descriptor = next(_descriptors)
         self.name: object = self._descriptor
         self.mode = "rb+" if self.writable() else "rb"
 
+    def _check(self, is_allowed: bool = True) -> None:
+        if self.closed:
+            raise ValueError("I/O operation on closed file")
+        if not is_allowed:
+            raise io.UnsupportedOperation(errno.EBADF, "the file is not open for this operation")
+
     def fileno(self) -> int:
+        self._check()
         # Only a file whose descriptor is known needs an entry, which keeps the file alive.
         _open[self._descriptor] = self
         return self._descriptor
@@ -107,35 +180,52 @@ class _File(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
+        self._check(self.readable())
+        buffer = memoryview(buffer).cast("B")
         data = self.content[self._position : self._position + len(buffer)]
         buffer[: len(data)] = data
         self._position += len(data)
         return len(data)
 
     def write(self, data: Any) -> int:
-        if self.closed or not self.writable():
-            raise _error(errno.EBADF)
+        self._check(self.writable())
+        if not (size := memoryview(data).nbytes):
+            return 0
         start = len(self.content) if self._flags & os.O_APPEND else self._position
         self.content += bytes(max(0, start - len(self.content)))
-        self._position = start + memoryview(data).nbytes
+        self._position = start + size
         self.content[start : self._position] = data
-        return self._position - start
+        self.content.touch()
+        return size
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        position = offset + (0, self._position, len(self.content))[whence]
-        if position < 0:
+        self._check()
+        position = int.__index__(offset) + (0, self._position, len(self.content))[whence]
+        if position < 0 or whence < 0:
             raise _error(errno.EINVAL)
         self._position = position
         return position
 
     def truncate(self, size: int | None = None) -> int:
+        self._check(self.writable())
         size = self._position if size is None else size
+        if size < 0:
+            raise _error(errno.EINVAL)
         self.content[size:] = bytes(max(0, size - len(self.content)))
+        self.content.touch()
         return size
 
     def close(self) -> None:
         _open.pop(self._descriptor, None)
         super().close()
+
+
+class _Null(_File):
+    """Replaces `os.devnull`."""
+
+    def write(self, data: Any) -> int:
+        self._check(self.writable())
+        return memoryview(data).nbytes
 
 
 class _Borrowed(io.RawIOBase):
@@ -152,22 +242,27 @@ def _file(descriptor: int) -> _File:
     return _open[descriptor]
 
 
-def _open_path(path: Any, flags: int) -> _File:
+def _open_path(path: Any, flags: int, mode: int = 0o666) -> _File:
     if _absolute(path) == os.devnull:
-        return _File(bytearray(), flags)
-    if flags & os.O_CREAT or flags & os.O_ACCMODE != os.O_RDONLY:
+        return _Null(_Content(mode), flags)
+    if flags & (os.O_CREAT | os.O_TRUNC) or flags & os.O_ACCMODE != os.O_RDONLY:
         folder, name = _writable(path)
-        if flags & os.O_EXCL and name in folder:
-            raise _error(errno.EEXIST, path)
         if flags & os.O_CREAT:
-            folder.setdefault(name, bytearray())
+            if _text(path).endswith("/"):
+                raise _error(errno.EISDIR, path)
+            if name not in folder:
+                folder.link(name, _Content(mode))
+            elif flags & os.O_EXCL:
+                raise _error(errno.EEXIST, path)
     node = _find(path)
     if isinstance(node, dict):
         raise _error(errno.EISDIR, path)
-    content = bytearray(zlib.decompress(node[1])) if isinstance(node, tuple) else node
-    if flags & os.O_TRUNC:
-        content.clear()
-    return _File(content, flags)
+    if flags & os.O_DIRECTORY:
+        raise _error(errno.ENOTDIR, path)
+    if flags & os.O_TRUNC and isinstance(node, _Content):
+        node.clear()
+        node.touch()
+    return _File(node, flags)
 
 
 def _open_stream(
@@ -181,8 +276,14 @@ def _open_stream(
     opener: Callable[[Any, int], int] | None = None,
 ) -> Any:
     kind = mode.strip("bt+")
-    if kind not in FLAGS:
+    if kind not in FLAGS or len(set(mode)) < len(mode) or {"b", "t"} <= set(mode):
         raise ValueError(f"invalid mode: {mode!r}")
+    if "b" in mode and (encoding, errors, newline) != (None, None, None):
+        raise ValueError("binary mode doesn't take an encoding, errors or newline argument")
+    if "b" not in mode and buffering == 0:
+        raise ValueError("can't have unbuffered text I/O")
+    if not closefd and not isinstance(file, int):
+        raise ValueError("Cannot use closefd=False with file name")
     flags = FLAGS[kind] | (
         os.O_RDWR if "+" in mode else os.O_WRONLY if FLAGS[kind] else os.O_RDONLY
     )
@@ -198,7 +299,8 @@ def _open_stream(
     if buffering == 0:
         return raw
     buffered: Any = io.BufferedWriter if FLAGS[kind] else io.BufferedReader
-    stream = io.BufferedRandom(raw) if "+" in mode else buffered(raw)
+    size = buffering if buffering > 1 else io.DEFAULT_BUFFER_SIZE
+    stream = io.BufferedRandom(raw, size) if "+" in mode else buffered(raw, size)
     if "b" in mode:
         return stream
     text: Any = io.TextIOWrapper(stream, encoding, errors, newline, line_buffering=buffering == 1)
@@ -207,16 +309,28 @@ def _open_stream(
 
 
 def _stat(path: Any, **_: object) -> os.stat_result:
-    node = _file(path).content if isinstance(path, int) else _find(path)
+    node = _find(path)
     if isinstance(node, dict):
-        mode, size = stat.S_IFDIR | 0o700, 0
+        kind, permissions, size = stat.S_IFDIR, 0o700, 0
     else:
-        mode, size = stat.S_IFREG | 0o600, node[0] if isinstance(node, tuple) else len(node)
-    changed = int(time.time()) if isinstance(path, int) or _is_temporary(path) else PACKED_AT
-    extra = {"st_blksize": io.DEFAULT_BUFFER_SIZE}
-    for name in ("st_atime", "st_mtime", "st_ctime"):
-        extra |= {name: changed, f"{name}_ns": changed * 10**9}
-    return os.stat_result((mode, id(node), 1, 1, 0, 0, size, changed, changed, changed), extra)
+        kind, permissions = stat.S_IFREG, 0o600
+        size = node[0] if isinstance(node, tuple) else len(node)
+    if isinstance(node, _Inode):
+        identity = (kind | node.permissions, node.number, 2, node.links)
+        times = [node.accessed, node.modified, node.changed]
+    else:
+        identity = (kind | permissions, id(node), 1, 1)
+        # The address makes each file's time distinct, for the reason given in `_now`.
+        times = [PACKED_AT * 10**9 + id(node) % 2**32 * 1000] * 3
+    extra: dict[str, float] = {"st_blksize": io.DEFAULT_BUFFER_SIZE, "st_blocks": -(-size // 512)}
+    for name, value in zip(("st_atime", "st_mtime", "st_ctime"), times, strict=True):
+        extra |= {name: value // 10**9 + value % 10**9 * 1e-9, f"{name}_ns": value}
+    return os.stat_result((*identity, 0, 0, size, *(it // 10**9 for it in times)), extra)
+
+
+def _list(path: Any = None) -> list[Any]:
+    names = _folder("." if path is None else path)
+    return list(map(os.fsencode, names) if path and isinstance(os.fspath(path), bytes) else names)
 
 
 class _Entry:
@@ -224,12 +338,14 @@ class _Entry:
 
     def __init__(self, folder: str, name: str) -> None:
         self.name, self.path = name, os.path.join(folder, name)
+        self._is_folder = isinstance(_find(self.path), dict)
+        self._status: os.stat_result | None = None
 
     def __fspath__(self) -> str:
         return self.path
 
     def is_dir(self, **_: object) -> bool:
-        return isinstance(_find(self.path), dict)
+        return self._is_folder
 
     def is_file(self, **_: object) -> bool:
         return not self.is_dir()
@@ -240,14 +356,15 @@ class _Entry:
     is_junction = is_symlink
 
     def stat(self, **_: object) -> os.stat_result:
-        return _stat(self.path)
+        self._status = self._status or _stat(self.path)
+        return self._status
 
 
 class _Scan:
     """Replaces the iterator of `os.scandir`."""
 
     def __init__(self, path: Any = ".") -> None:
-        self._entries = iter([_Entry(os.fsdecode(path), name) for name in _folder(path)])
+        self._entries = iter([_Entry(os.fspath(path), name) for name in _list(path)])
 
     def __iter__(self) -> Iterator[_Entry]:
         return self
@@ -259,62 +376,80 @@ class _Scan:
         return self
 
     def close(self, *_: object) -> None:
-        pass
+        self._entries = iter([])
 
     __exit__ = close
 
 
-def _make_folder(path: Any, *_: object, **__: object) -> None:
-    if os.path.exists(path):
+def _make_folder(path: Any, mode: int = 0o777, **_: object) -> None:
+    if os.path.exists(_text(path).rstrip("/") or "/"):
         raise _error(errno.EEXIST, path)
     folder, name = _writable(path)
-    folder[name] = {}
+    folder.link(name, _Folder(mode))
 
 
 def _remove(path: Any, **_: object) -> None:
     if isinstance(_find(path), dict):
         raise _error(errno.EISDIR, path)
     folder, name = _writable(path)
-    del folder[name]
+    folder.unlink(name)
 
 
 def _remove_folder(path: Any, **_: object) -> None:
     if _folder(path):
         raise _error(errno.ENOTEMPTY, path)
     folder, name = _writable(path)
-    del folder[name]
+    folder.unlink(name)
 
 
 def _rename(source: Any, target: Any, **_: object) -> None:
     node, (old, old_name), (new, new_name) = _find(source), _writable(source), _writable(target)
     if _absolute(target).startswith(f"{_absolute(source)}/"):
         raise _error(errno.EINVAL, target)
-    if isinstance(new.get(new_name), dict) and (new[new_name] or not isinstance(node, dict)):
-        raise _error(errno.EISDIR, target)
-    new[new_name] = old.pop(old_name)
+    if _text(target).endswith("/") and not isinstance(node, dict):
+        raise _error(errno.ENOTDIR, target)
+    if new.get(new_name, node) is not node:
+        (_remove_folder if isinstance(node, dict) else _remove)(target)
+    new.link(new_name, old.unlink(old_name))
 
 
 def _access(path: Any, mode: int, **_: object) -> bool:
-    return os.path.exists(path) and (not mode & os.W_OK or _is_temporary(path))
+    if not os.path.exists(path) or (mode & os.W_OK and not _is_temporary(path)):
+        return False
+    return not mode & os.X_OK or bool(_stat(path).st_mode & (stat.S_IFDIR | 0o111))
 
 
-def _ignore_change(path: Any, *_: object, **__: object) -> None:
-    """Only checks that the file exists, because files have no permissions or stored times."""
-    _stat(path)
+def _change_mode(path: Any, mode: int, **_: object) -> None:
+    node = _inode(path)
+    node.permissions, node.changed = stat.S_IMODE(mode), _now()
+
+
+def _set_times(path: Any, times: Any = None, *, ns: Any = None, **_: object) -> None:
+    if times is not None:
+        if ns is not None:
+            raise ValueError("utime: you may specify either 'times' or 'ns' but not both")
+        ns = [int(it // 1) * 10**9 + int(it % 1 * 1e9) for it in times]
+    node, now = _inode(path), _now()
+    node.accessed, node.modified = (now, now) if ns is None else map(int.__index__, ns)
+    node.changed = now
+
+
+def _truncate(path: Any, length: int) -> None:
+    (_file(path) if isinstance(path, int) else _open_path(path, os.O_WRONLY)).truncate(length)
 
 
 OS_FUNCTIONS: dict[str, Callable[..., Any]] = {
     "access": _access,
-    "chmod": _ignore_change,
+    "chmod": _change_mode,
     "close": lambda descriptor: _file(descriptor).close(),
     "fstat": _stat,
-    "fsync": _ignore_change,
-    "ftruncate": lambda descriptor, size: _file(descriptor).truncate(size),
-    "listdir": lambda path=".": list(_folder(path)),
+    "fsync": lambda file: _file(file).flush(),
+    "ftruncate": _truncate,
+    "listdir": _list,
     "lseek": lambda descriptor, offset, whence: _file(descriptor).seek(offset, whence),
     "lstat": _stat,
     "mkdir": _make_folder,
-    "open": lambda path, flags, *_, **__: _open_path(path, flags).fileno(),
+    "open": lambda path, flags, mode=0o777, **_: _open_path(path, flags, mode).fileno(),
     "read": lambda descriptor, size: _file(descriptor).read(size),
     "remove": _remove,
     "rename": _rename,
@@ -322,8 +457,9 @@ OS_FUNCTIONS: dict[str, Callable[..., Any]] = {
     "rmdir": _remove_folder,
     "scandir": _Scan,
     "stat": _stat,
+    "truncate": _truncate,
     "unlink": _remove,
-    "utime": _ignore_change,
+    "utime": _set_times,
     "write": lambda descriptor, data: _file(descriptor).write(data),
 }
 
@@ -342,6 +478,8 @@ class _Switch:
             is_real = target < FIRST_DESCRIPTOR
         else:
             is_real = _is_building and not _is_temporary(target)
+        if not is_real and any(kwargs[it] is not None for it in kwargs if it.endswith("dir_fd")):
+            raise NotImplementedError("a handler cannot use dir_fd; pass the whole path")
         return (self._real if is_real else self._replacement)(*args, **kwargs)
 
 

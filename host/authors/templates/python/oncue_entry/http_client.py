@@ -18,6 +18,9 @@ class HttpSocket:
     def __init__(self, scheme: str, connection: http.client.HTTPConnection) -> None:
         if getattr(connection, "_tunnel_host", None):
             raise exchange.ConnectError(exchange.NO_PROXY)
+        source, port = getattr(connection, "source_address", None) or (None, 0)
+        if port or source not in exchange.ANY_SOURCE:
+            raise exchange.ConnectError(exchange.NO_SOURCE)
         host = connection.host.encode("idna").decode()
         host = f"[{host}]" if ":" in host and not host.startswith("[") else host
         is_default = connection.port == (443 if scheme == "https" else 80)

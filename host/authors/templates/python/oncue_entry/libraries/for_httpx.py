@@ -16,6 +16,8 @@ def _initialize(
 ) -> None:
     if options.get("proxy") or options.get("uds"):
         raise httpx.ProxyError(exchange.NO_PROXY)
+    if options.get("local_address") not in exchange.ANY_SOURCE:
+        raise httpx.ConnectError(exchange.NO_SOURCE)
     if cert or not isinstance(verify, bool):
         context: Any = httpx.create_ssl_context(verify=verify, cert=cert)
         context.check_supported()
@@ -39,6 +41,10 @@ def _send(request: httpx.Request, body: bytes) -> waiting.Steps[httpx.Response]:
         raise httpx.LocalProtocolError(
             f"the body has {len(body)} of the {declared} bytes that Content-Length declares; "
             "pass bytes instead of a file, which a retry or a redirect cannot read again"
+        )
+    if len(body) > declared and "content-length" in request.headers:
+        raise httpx.LocalProtocolError(
+            f"the body is longer than the {declared} bytes that Content-Length declares"
         )
     outgoing = exchange.Request(
         method=request.method,

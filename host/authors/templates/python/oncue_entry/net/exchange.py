@@ -19,6 +19,8 @@ READ = 65536
 HOST_HEADERS = {"connection", "content-length", "expect", "host", "http2-settings", "keep-alive"}
 HOST_HEADERS |= {"proxy-authorization", "proxy-connection", "te", "transfer-encoding", "upgrade"}
 NO_PROXY = "a handler cannot choose a proxy; the operator sets handler-proxy on the host"
+NO_SOURCE = "a handler cannot choose a source address, because the host makes the connection"
+ANY_SOURCE = (None, "", "0.0.0.0", "::")
 
 
 class ConnectError(ConnectionError):
@@ -81,7 +83,8 @@ def _outgoing(request: Request) -> wasi.OutgoingRequest:
                 f"{request.authority}; remove the header or change the URL"
             )
     headers = [header for header in given if header[0].lower() not in HOST_HEADERS]
-    if request.body or request.method in ("POST", "PUT", "PATCH"):
+    has_length = any(name.lower() == "content-length" for name, _ in given)
+    if has_length or request.body or request.method in ("POST", "PUT", "PATCH"):
         headers.append(("Content-Length", b"%d" % len(request.body)))
     outgoing = wasi.OutgoingRequest(wasi.Fields.from_list(headers))
     outgoing.set_method(wasi.Method_Other(request.method))

@@ -18,6 +18,11 @@ from .tcp import Connection
 # The open sockets, by descriptor. The numbers are above those of files.
 _open: weakref.WeakValueDictionary[int, "Socket"] = weakref.WeakValueDictionary()
 _descriptors = itertools.count(1 << 30)
+# The C library may lack some of these constants.
+DONT_WAIT = getattr(_socket, "MSG_DONTWAIT", 0)
+SEND_FLAGS = DONT_WAIT | getattr(_socket, "MSG_NOSIGNAL", 0) | getattr(_socket, "MSG_MORE", 0)
+RECEIVE_FLAGS = SEND_FLAGS | _socket.MSG_PEEK | _socket.MSG_WAITALL
+TIMEOUT_OPTIONS = [getattr(_socket, it, None) for it in ("SO_RCVTIMEO", "SO_SNDTIMEO")]
 
 
 def _error(number: int) -> OSError:
@@ -30,8 +35,10 @@ def _resolve(host: str | bytes | None) -> list[str]:
 
 
 def getaddrinfo(
-    host: str | bytes | None, port: int | str | None, family: int = 0, *_: int
+    host: str | bytes | None, port: int | str | None, family: int = 0, socket_type: int = 0, *_: int
 ) -> list[tuple[int, int, int, str, tuple[str, int]]]:
+    if socket_type not in (0, _socket.SOCK_STREAM):
+        raise _socket.gaierror(_socket.EAI_NONAME, "a handler can only open TCP connections")
     found = [(_socket.AF_INET6 if ":" in it else _socket.AF_INET, it) for it in _resolve(host)]
     return [
         (kind, _socket.SOCK_STREAM, _socket.IPPROTO_TCP, "", (address, int(port or 0)))
@@ -89,6 +96,8 @@ class Socket:
         """Connects. This waits even if the socket is non-blocking."""
         if self._connection or self._descriptor < 0:
             raise _error(errno.EISCONN if self._connection else errno.EBADF)
+        if not 0 <= int(address[1]) <= 65535:
+            raise OverflowError("connect(): port must be 0-65535.")
         found = getaddrinfo(address[0], address[1], self._family)
         if not found:
             raise _error(errno.EAFNOSUPPORT)
@@ -103,18 +112,24 @@ class Socket:
     def connect_ex(self, address: tuple[Any, ...]) -> int:
         try:
             self.connect(address)
+        except _socket.gaierror:
+            raise
         except OSError as error:
             return error.errno or errno.ETIMEDOUT
         return 0
 
     def recv(self, size: int, flags: int = 0) -> bytes:
-        if self._timeout == 0 and not self.connection.can_read():
+        if size < 0:
+            raise ValueError("negative buffersize in recv")
+        if flags & ~RECEIVE_FLAGS or (flags & _socket.MSG_PEEK and flags & _socket.MSG_WAITALL):
+            raise _error(errno.ENOTSUP)
+        if size and (self._timeout == 0 or flags & DONT_WAIT) and not self.connection.can_read():
             raise _error(errno.EAGAIN)
         is_peek = bool(flags & _socket.MSG_PEEK)
         data = waiting.run(self.connection.read(size, is_peek), self._timeout)
-        while flags & _socket.MSG_WAITALL and not is_peek and 0 < len(data) < size:
+        while flags & _socket.MSG_WAITALL and 0 < len(data) < size:
             try:
-                more = self.recv(size - len(data))
+                more = self.recv(size - len(data), flags & DONT_WAIT)
             except OSError:
                 # The bytes that were read must not be lost. A lasting error is raised again later.
                 break
@@ -125,6 +140,8 @@ class Socket:
 
     def recv_into(self, buffer: Any, size: int = 0, flags: int = 0) -> int:
         view = memoryview(buffer).cast("B")
+        if size > len(view):
+            raise ValueError("buffer too small for requested bytes")
         data = self.recv(size or len(view), flags)
         view[: len(data)] = data
         return len(data)
@@ -132,6 +149,8 @@ class Socket:
     def send(self, data: Any, flags: int = 0) -> int:
         """Sends all of the data. This waits even if the socket is non-blocking."""
         view = memoryview(data).cast("B")
+        if flags & ~SEND_FLAGS:
+            raise _error(errno.ENOTSUP)
         if self._has_cut_send:
             raise OSError(errno.EPIPE, "an earlier send timed out part-way; open a new connection")
         try:
@@ -164,8 +183,10 @@ class Socket:
     def getblocking(self) -> bool:
         return self._timeout != 0
 
-    def setsockopt(self, *_: object) -> None:
-        """Does nothing, because the host chooses the options."""
+    def setsockopt(self, level: int, option: int, *_: object) -> None:
+        """Refuses a timeout. Other options have no effect, because the host chooses them."""
+        if level == _socket.SOL_SOCKET and option in TIMEOUT_OPTIONS:
+            raise OSError(errno.ENOPROTOOPT, "a handler cannot set this option; use settimeout")
 
     def getsockopt(self, level: int, option: int) -> int:
         is_type = (level, option) == (_socket.SOL_SOCKET, _socket.SO_TYPE)
@@ -207,6 +228,10 @@ def select_sockets(
     """Replaces `select.select`. A socket is always writable, because `send` waits."""
     connections = [(item, _connection_of(item)) for item in readers]
     writable = list(writers)
+    if any((it if isinstance(it, int) else it.fileno()) < 0 for it in writable):
+        raise _error(errno.EBADF)
+    if timeout is not None and timeout < 0:
+        raise ValueError("timeout must be non-negative")
     deadline = None if timeout is None else time.monotonic() + timeout
     while True:
         readable = [item for item, connection in connections if connection.can_read()]

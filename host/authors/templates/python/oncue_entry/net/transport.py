@@ -16,7 +16,7 @@ class Transport(asyncio.Transport):
     def __init__(self, loop: Any, sock: Any, protocol: Any) -> None:
         super().__init__({"peername": sock.getpeername(), "sockname": sock.getsockname()})
         self._loop, self._socket, self._protocol = loop, sock, protocol
-        self._is_closing = self._is_reading = self._has_ended = False
+        self._is_closing = self._is_reading = self._has_ended = self._has_sent_eof = False
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == "sslcontext":
@@ -68,6 +68,8 @@ class Transport(asyncio.Transport):
             self._protocol.buffer_updated(count)
 
     def write(self, data: Any) -> None:
+        if self._has_sent_eof and not self._is_closing:
+            raise RuntimeError("Cannot call write() after write_eof()")
         try:
             self._socket.sendall(data)
         except OSError as error:
@@ -77,6 +79,7 @@ class Transport(asyncio.Transport):
         return True
 
     def write_eof(self) -> None:
+        self._has_sent_eof = True
         self._socket.shutdown(socket.SHUT_WR)
 
     def get_write_buffer_size(self) -> int:
@@ -126,7 +129,11 @@ def connect(
     options: dict[str, Any],
 ) -> tuple[Transport, Any]:
     """Implements `loop.create_connection`."""
-    sock = options.get("sock") or socket.create_connection((address[0], address[1] or 0))
+    if options.get("server_hostname") is not None and not options.get("ssl"):
+        raise ValueError("server_hostname is only meaningful with ssl")
+    sock = options.get("sock") or socket.create_connection(
+        (address[0], address[1] or 0), source_address=options.get("local_addr")
+    )
     if context := options.get("ssl"):
         context = ssl.create_default_context() if context is True else context
         name = options.get("server_hostname") or address[0]
