@@ -164,7 +164,7 @@ class Cursor:
         return next(iter(self), None)
 
     def fetchmany(self, size: int | None = None) -> list[Row]:
-        return list(itertools.islice(self, self.arraysize if size is None else size))
+        return list(itertools.islice(self, size or self.arraysize))
 
     def fetchall(self) -> list[Row]:
         return list(self)

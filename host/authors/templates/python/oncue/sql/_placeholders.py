@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
+from uuid import UUID
 
 from ._errors import ProgrammingError
 
@@ -19,7 +20,7 @@ WINDOW = 1024
 
 
 def _type_of(value: object) -> str | None:
-    """Returns the SQL type of a number or a time. Without a cast, PostgreSQL would give it the type
+    """Returns the SQL type of a parameter. Without a cast, PostgreSQL would give it the type
     of the other operand, and so round `cents / Decimal(3)` or drop a datetime's time or offset."""
     match value:
         case bool():
@@ -38,8 +39,10 @@ def _type_of(value: object) -> str | None:
             return "date"
         case timedelta():
             return "interval"
-        case time() if value.utcoffset() is not None:
-            return "timetz"
+        case time():
+            return "time" if value.utcoffset() is None else "timetz"
+        case UUID():
+            return "uuid"
         # Other arrays are cast only in some positions; see `_list_type`.
         case list() | tuple():
             types = {_type_of(item) for item in value if isinstance(item, (datetime, time))}
@@ -66,7 +69,7 @@ def _list_type(value: object, found: re.Match[str]) -> str | None:
     if TYPED_AFTER.match(after):
         return None
     types = {_type_of(item) for item in value if item is not None}
-    widest_first = ("numeric", "int8", "int4", "bool", "bytea", "date", "interval")
+    widest_first = ("numeric", "int8", "int4", "bool", "bytea", "date", "interval", "time", "uuid")
     return next((f"{it}[]" for it in widest_first if it in types and None not in types), None)
 
 

@@ -36,9 +36,20 @@ def _parse(text: str, type_name: str) -> list[ranges.Range[Any]]:
         raise DataError(f"{problem}; cast the column to text") from None
 
 
+def _format(value: object, type_name: str) -> str:
+    """Returns the text of a range. Refuses a bound of which PostgreSQL would ignore a part."""
+    prefix = type_name.removesuffix("RANGE").removesuffix("MULTI")
+    for bound in (value.lower, value.upper) if isinstance(value, ranges.Range) else ():
+        if isinstance(bound, datetime) and prefix == "DATE":
+            raise DataError(f"{type_name} cannot store a bound's time of day; pass a date")
+        if isinstance(bound, datetime) and prefix == "TS" and bound.utcoffset() is not None:
+            raise DataError(f"{type_name} cannot store a bound's UTC offset; pass a naive datetime")
+    return str(value)
+
+
 class SingleRange(ranges.AbstractSingleRangeImpl[Any]):
     def bind_processor(self, dialect: Any) -> Any:
-        return lambda value: str(value) if isinstance(value, ranges.Range) else value
+        return lambda it: _format(it, self.__visit_name__) if isinstance(it, ranges.Range) else it
 
     def result_processor(self, dialect: Any, coltype: object) -> Any:
         def convert(text: str | None) -> object:
@@ -51,7 +62,12 @@ class SingleRange(ranges.AbstractSingleRangeImpl[Any]):
 
 class MultiRange(ranges.AbstractMultiRangeImpl[Any]):
     def bind_processor(self, dialect: Any) -> Any:
-        return lambda it: f"{{{','.join(map(str, it))}}}" if isinstance(it, (list, tuple)) else it
+        def convert(value: object) -> object:
+            if not isinstance(value, (list, tuple)):
+                return value
+            return "{" + ",".join(_format(it, self.__visit_name__) for it in value) + "}"
+
+        return convert
 
     def result_processor(self, dialect: Any, coltype: object) -> Any:
         return lambda text: text and ranges.MultiRange(_parse(text, self.__visit_name__))
