@@ -46,11 +46,20 @@ def _send(request: httpx.Request, body: bytes) -> waiting.Steps[httpx.Response]:
         raise httpx.LocalProtocolError(
             f"the body is longer than the {declared} bytes that Content-Length declares"
         )
+    if request.extensions.get("sni_hostname") not in (None, url.host):
+        raise httpx.ConnectError(
+            "a handler can use only the URL's host as the TLS server name; "
+            "remove the sni_hostname extension or change the URL"
+        )
+    target = request.extensions.get("target", url.raw_path)
+    target = target if isinstance(target, str) else target.decode()
+    if not target.startswith("/"):
+        raise httpx.LocalProtocolError("the target extension must be a path that begins with /")
     outgoing = exchange.Request(
         method=request.method,
         scheme=url.scheme,
         authority=url.netloc.decode(),
-        target=url.raw_path.decode(),
+        target=target,
         headers=[(name.decode(), value) for name, value in request.headers.raw],
         body=body,
         connect_timeout=timeouts.get("connect"),
