@@ -33,6 +33,7 @@ pub(super) fn passes_the_checks(scene: &Scene) {
         "files.spreadsheet",
         "files.temporary_files",
         "files.thread_pool",
+        "files.time_formats",
         "network.failures_are_quiet",
         "network.requests_overlap",
         "network.s3_transfers",

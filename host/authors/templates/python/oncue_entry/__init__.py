@@ -12,7 +12,7 @@ from wit_world.imports.types import Failure, Failure_Defer, Failure_Reject, Fail
 
 import oncue
 
-from . import files, imports, unfinished, warm_up
+from . import files, imports, strftime, unfinished, warm_up
 from .seal import seal
 from .snapshot import Snapshot
 
@@ -22,6 +22,7 @@ FAILURES = get_args(Failure)
 del Err.__setattr__
 
 files.install()
+strftime.install()
 unfinished.guard_units()
 _snapshot = Snapshot()
 _kit_modules = set(sys.modules)
