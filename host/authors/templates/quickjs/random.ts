@@ -8,6 +8,9 @@ import { bytesOf } from "./text.js";
 
 function getRandomValues<T extends ArrayBufferView>(array: T): T {
   needInstance();
+  if (array instanceof Float32Array || array instanceof Float64Array) {
+    throw new DOMException("getRandomValues needs an array of integers", "TypeMismatchError");
+  }
   bytesOf(array).set(getRandomBytes(toBinding(array.byteLength)));
   return array;
 }

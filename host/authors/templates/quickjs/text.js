@@ -50,7 +50,8 @@ export function fromBinary(binary) {
 const isContinuation = (byte) => (byte & 0xc0) === 0x80;
 
 /** The start of a character whose last bytes have not arrived. */
-const INCOMPLETE = /(?:[\xc2-\xdf]|[\xe0-\xef][\x80-\xbf]?|[\xf0-\xf4][\x80-\xbf]{0,2})$/;
+const INCOMPLETE =
+  /(?!\xe0[\x80-\x9f]|\xed[\xa0-\xbf]|\xf0[\x80-\x8f]|\xf4[\x90-\xbf])(?:[\xc2-\xdf]|[\xe0-\xef][\x80-\xbf]?|[\xf0-\xf4][\x80-\xbf]{0,2})$/;
 
 /** The text of a string with one character for each byte; undefined if it is not UTF-8. */
 function strictly(binary) {

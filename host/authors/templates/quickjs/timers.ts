@@ -123,7 +123,7 @@ const setter =
   (kind: Timer["kind"]) =>
   (callback: (...values: unknown[]) => void, delay?: number, ...values: unknown[]): number =>
     scheduler.add(kind, () => callback(...values), delay);
-const clear = (id: number): void => void scheduler.timers.delete(id);
+const clear = (id: number): void => void scheduler.timers.delete(Number(id));
 
 Object.assign(globalThis, {
   clearInterval: clear,

@@ -107,7 +107,7 @@ function checked(config: ClientConfig): ClientConfig {
   }
   // Ignoring a schema, a role or a timeout would change what statements do.
   for (const [name, value] of Object.entries(config)) {
-    if (value && /^(options|onConnect|verify|\w+_timeout)$/.test(name)) {
+    if (value && /^(binary|options|onConnect|verify|\w+_timeout)$/.test(name)) {
       throw unsupportedSetup(`connection options such as "${name}"`);
     }
   }
@@ -145,9 +145,11 @@ abstract class Queryable {
   query(cursor: { read: unknown }): never;
   query(statement: unknown, values?: readonly unknown[], callback?: unknown): Promise<unknown> {
     const given = typeof statement === "string" ? { text: statement } : (statement as QueryConfig);
-    if (callback || typeof values === "function" || "submit" in given) {
+    if (callback || typeof values === "function" || "submit" in given || Object(given).callback) {
       throw new TypeError("query takes no callback, cursor or stream here; await its result");
     }
+    const option = ["binary", "query_timeout"].find((name) => Reflect.get(given, name));
+    if (option) throw new TypeError(`the query option "${option}" is not supported; remove it`);
     const config = { ...given, text: given.text, types: given.types ?? this.options.types };
     const list = values ?? given.values ?? [];
     if (!Array.isArray(list)) {
@@ -187,6 +189,7 @@ abstract class Queryable {
 
   /** Ignores the listener. Throws for the events whose listeners usually prepare a session. */
   on(event: string, _listener: (...values: never[]) => void): this {
+    if (event === "notification") throw new TypeError("a handler cannot LISTEN; use a queue");
     if (/^(connect|acquire|release)$/.test(event)) {
       throw unsupportedSetup(`listeners for the event "${event}"`);
     }

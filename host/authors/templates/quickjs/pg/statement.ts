@@ -1,17 +1,22 @@
 // Finds out what kind of command a statement is, because the host does not report the command tag.
 
+const LETTER = "a-z_\\x80-\\uffff";
+
 /** Matches a line comment, the start of a block comment, a string, a name or another character. */
 const TOKEN = new RegExp(
   [
     "--.*|/\\*",
-    "e'(?:[^'\\\\]|\\\\[^]|'')*'|'[^']*'|\"[^\"]*\"|(\\$(?:[a-z_]\\w*)?\\$)[^]*?\\1",
-    "[a-z_][\\w$]*|\\S",
+    "e'(?:[^'\\\\]|\\\\[^]|'')*'|'[^']*'|\"[^\"]*\"",
+    `(\\$(?:[${LETTER}][${LETTER}\\d]*)?\\$)[^]*?\\1`,
+    `[${LETTER}][${LETTER}\\d$]*|\\S`,
   ].join("|"),
   "gi",
 );
 
 const CONTROL = /^(ABORT|BEGIN|COMMIT|END|ROLLBACK|START)$/;
 const MAIN_VERB = /^(DELETE|INSERT|MERGE|SELECT|TABLE|UPDATE|VALUES)$/;
+/** The tokens of a WITH clause that precede a name. Most verbs are also valid names. */
+const BEFORE_NAME = /^(WITH|,|BY|CYCLE|SET|USING)$/;
 
 /** Returns the position after the block comment whose text begins at `start`. Comments nest. */
 function endOfComment(text: string, start: number): number {
@@ -38,14 +43,16 @@ export function* tokens(text: string): Generator<string> {
 export function commandOf(text: string): string {
   let verb = /^\s*([a-z]+)/i.exec(text)?.[1].toUpperCase() ?? "WITH";
   if (verb === "WITH") {
-    let [depth, hasWith] = [0, false];
+    let [depth, hasWith, isName, previous] = [0, false, false, ""];
     for (const token of tokens(text)) {
       if (token === "(") depth++;
       else if (token === ")") depth--;
-      else if (hasWith ? depth === 0 && MAIN_VERB.test(token) : token !== "WITH") {
+      else if (hasWith ? depth === 0 && !isName && MAIN_VERB.test(token) : token !== "WITH") {
         verb = token;
         break;
       } else hasWith = true;
+      isName = isName ? previous === "WITH" && token === "RECURSIVE" : BEFORE_NAME.test(token);
+      previous = token;
     }
   }
   return /^(TABLE|VALUES|WITH)$/.test(verb) ? "SELECT" : verb;

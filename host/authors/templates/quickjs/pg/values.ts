@@ -12,6 +12,13 @@ const hex = (bytes: Uint8Array): string =>
 const element = (text: string | null): string =>
   text === null ? "NULL" : `"${text.replace(/["\\]/g, "\\$&")}"`;
 
+/** Formats a date for PostgreSQL, which has no year 0 and accepts no sign before a year. */
+function dateText(date: Date): string {
+  const year = date.getUTCFullYear();
+  const digits = String(year < 1 ? 1 - year : year).padStart(4, "0");
+  return `${digits}${date.toISOString().slice(-20, -1)}+00:00${year < 1 ? " BC" : ""}`;
+}
+
 function parameterText(value: unknown): string | null {
   if (value === null || value === undefined) return null;
   if (typeof value === "function" || value instanceof Promise) {
@@ -20,7 +27,7 @@ function parameterText(value: unknown): string | null {
   if (typeof value !== "object") return String(value);
   if (ArrayBuffer.isView(value)) return hex(bytesOf(value));
   if (value instanceof ArrayBuffer) return hex(new Uint8Array(value));
-  if (value instanceof Date) return value.toISOString();
+  if (value instanceof Date) return dateText(value);
   if (Array.isArray(value)) {
     const text = (it: unknown) => (Array.isArray(it) ? String : element)(parameterText(it));
     return `{${Array.from(value, text).join(",")}}`;
@@ -37,13 +44,17 @@ function parameterText(value: unknown): string | null {
         "convert it to an array, a plain object, a string or bytes",
     );
   }
-  return json;
+  return json ?? null;
 }
 
 export function parameter(value: unknown): Value {
   if (value instanceof ArrayBuffer) return parameter(new Uint8Array(value));
+  if (typeof Object(value).toPostgres === "function" && !Array.isArray(value)) {
+    return parameter(Object(value).toPostgres(parameterText));
+  }
+  // The bytes are copied because the statement runs later, when the caller may have reused them.
   if (ArrayBuffer.isView(value))
-    return { tag: "single", val: { tag: "bytes", val: bytesOf(value) } };
+    return { tag: "single", val: { tag: "bytes", val: bytesOf(value).slice() } };
   // A JSON column would accept the text "{}" as an object, so the host must know the difference.
   if (Array.isArray(value) && value.length === 0) return { tag: "array", val: [] };
   const text = parameterText(value);
@@ -70,7 +81,7 @@ function scalarText(scalar: Scalar): string | null {
       }
       return String(scalar.val);
     default:
-      return String(scalar.val);
+      return Object.is(scalar.val, -0) ? "-0" : String(scalar.val);
   }
 }
 

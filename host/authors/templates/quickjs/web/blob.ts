@@ -16,11 +16,14 @@ export class Blob {
     contentOf = (blob) => blob.#bytes;
   }
 
-  constructor(parts: Iterable<unknown> = [], { type = "" }: { type?: string } = {}) {
-    if (typeof parts !== "object") throw new TypeError("the parts of a Blob must be an array");
+  constructor(parts: Iterable<unknown> = [], { type = "", endings }: BlobPropertyBag = {}) {
+    if (typeof parts !== "object" || !(Symbol.iterator in parts)) {
+      throw new TypeError("the parts of a Blob must be an array");
+    }
     const bytesOfPart = (part: unknown): Bytes => {
       if (part instanceof Blob) return part.#bytes;
-      return isBinary(part) ? copy(part) : encode(String(part));
+      if (isBinary(part)) return copy(part);
+      return encode(endings === "native" ? String(part).replaceAll("\r\n", "\n") : String(part));
     };
     this.#bytes = concat(Array.from(parts, bytesOfPart));
     this.#type = /^[ -~]*$/.test(type) ? String(type).toLowerCase() : "";
@@ -62,16 +65,19 @@ export class File extends Blob {
   constructor(parts: Iterable<unknown>, name: string, options: FilePropertyBag = {}) {
     super(parts, options);
     this.name = String(name);
-    this.lastModified = options.lastModified ?? Date.now();
+    this.lastModified = Number(options.lastModified ?? Date.now());
   }
 }
 
 type Entry = [name: string, value: string | File];
 
 function entry(name: string, value: unknown, fileName?: string): Entry {
-  if (!(value instanceof Blob)) return [String(name), String(value)];
+  if (!(value instanceof Blob)) {
+    if (fileName === undefined) return [String(name), String(value)];
+    throw new TypeError("a form value with a file name must be a Blob; pass new Blob([value])");
+  }
   if (value instanceof File && fileName === undefined) return [String(name), value];
-  return [String(name), new File([value], fileName ?? "blob", { type: value.type })];
+  return [String(name), new File([value], fileName ?? "blob", value)];
 }
 
 export class FormData {
@@ -83,8 +89,9 @@ export class FormData {
 
   set(name: string, value: unknown, fileName?: string): void {
     const at = this.#entries.findIndex(([key]) => key === String(name));
+    const added = entry(name, value, fileName);
     this.delete(name);
-    this.#entries.splice(at < 0 ? this.#entries.length : at, 0, entry(name, value, fileName));
+    this.#entries.splice(at < 0 ? this.#entries.length : at, 0, added);
   }
 
   delete(name: string): void {

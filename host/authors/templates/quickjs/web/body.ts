@@ -6,6 +6,17 @@ import { type Bytes, concat, copy, decode, encode, isBinary } from "./bytes.ts";
 import type { Headers } from "./headers.ts";
 import { type ByteStream, ReadableStream, isDisturbed, streamOf } from "./streams.ts";
 
+function copyChunk(chunk: unknown): Bytes {
+  if (!(chunk instanceof Uint8Array)) throw new TypeError("a body must be a stream of bytes");
+  // The `slice` method of a Buffer returns a view, not a copy.
+  return copy(chunk);
+}
+
+/** Copies each chunk before the producer resumes, because a clone or a pipe reads ahead. */
+async function* copyChunks(chunks: AsyncIterable<unknown>): AsyncGenerator<Uint8Array> {
+  for await (const chunk of chunks) yield copyChunk(chunk);
+}
+
 /** Contents that can be read once. */
 export class Content {
   /** Returns new bytes at each call. It is undefined if the contents were given as a stream. */
@@ -24,7 +35,7 @@ export class Content {
     if (body instanceof Content) return body;
     if (body instanceof ReadableStream) return new Content(body);
     if (Object(body)[Symbol.asyncIterator]) {
-      return new Content(ReadableStream.from(body as AsyncIterable<Uint8Array>));
+      return new Content(ReadableStream.from(copyChunks(body as AsyncIterable<unknown>)));
     }
     const [bytes, type] = serialize(body);
     if (type && !headers.has("content-type")) headers.set("content-type", type);
@@ -70,10 +81,7 @@ export class Content {
     this.#isTaken = true;
     if (this.#source) return this.#source();
     const chunks = [];
-    for await (const chunk of this.stream) {
-      if (!(chunk instanceof Uint8Array)) throw new TypeError("a body must be a stream of bytes");
-      chunks.push(chunk.slice());
-    }
+    for await (const chunk of this.stream) chunks.push(copyChunk(chunk));
     return concat(chunks);
   }
 }

@@ -4,10 +4,18 @@
 type Copies = Map<unknown, unknown>;
 
 const ERRORS = [EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError];
-const UNCLONEABLE = [Promise, WeakMap, WeakSet, Symbol];
 
 function refuse(what: string): never {
   throw new DOMException(`${what} could not be cloned`, "DataCloneError");
+}
+
+/** Returns the name of an object's built-in class, without adding that class to the bundle. */
+function builtInClass(value: object): string | undefined {
+  const tag = Reflect.get(value, Symbol.toStringTag);
+  if (typeof tag !== "string") return undefined;
+  const type = Reflect.get(globalThis, tag);
+  const isGlobal = typeof type === "function" && value instanceof type;
+  return isGlobal || /^(Promise|Generator|Iterator Helper|.* Iterator)$/.test(tag) ? tag : undefined;
 }
 
 function copyView(view: ArrayBufferView, copies: Copies): ArrayBufferView {
@@ -24,7 +32,15 @@ function copyLeaf(value: object, copies: Copies): object | undefined {
   if (value instanceof ArrayBuffer) return value.slice(0);
   if (ArrayBuffer.isView(value)) return copyView(value, copies);
   const isBoxed = [Boolean, Number, String, BigInt].some((type) => value instanceof type);
-  return isBoxed ? Object(value.valueOf()) : undefined;
+  if (isBoxed) return Object(value.valueOf());
+  if (value instanceof DOMException) return new DOMException(value.message, value.name);
+  const name = builtInClass(value);
+  if (name === undefined || name === "Map" || name === "Set") return undefined;
+  const file = value as File;
+  if (name === "Blob") return new Blob([file], file);
+  if (name === "File") return new File([file], file.name, file);
+  // A key is frozen. Other classes have internal state, which a copy of their properties lacks.
+  return name === "CryptoKey" ? value : refuse(`a ${name}`);
 }
 
 function emptyLike(value: object): object {
@@ -56,8 +72,6 @@ function copy(value: unknown, copies: Copies): unknown {
   if (typeof value === "function" || typeof value === "symbol") refuse(`a ${typeof value}`);
   if (typeof value !== "object" || value === null) return value;
   if (copies.has(value)) return copies.get(value);
-  const refused = UNCLONEABLE.find((type) => value instanceof type);
-  if (refused) refuse(`a ${refused.name}`);
   const leaf = copyLeaf(value, copies);
   const target = leaf ?? emptyLike(value);
   copies.set(value, target);

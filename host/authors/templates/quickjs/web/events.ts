@@ -91,7 +91,8 @@ export class EventTarget {
 let abort: (signal: AbortSignal, reason: unknown) => void;
 
 export class AbortSignal extends EventTarget {
-  onabort: ((event: Event) => void) | null = null;
+  #onabort: ((event: Event) => void) | null = null;
+  readonly #callOnabort = (event: Event): void => this.#onabort?.(event);
   #isAborted = false;
   #reason: unknown;
   /** Aborts the signal if its time has passed, which a timer cannot do while code is running. */
@@ -102,9 +103,7 @@ export class AbortSignal extends EventTarget {
       if (signal.#isAborted) return;
       signal.#isAborted = true;
       signal.#reason = reason;
-      const event = new Event("abort");
-      signal.dispatchEvent(event);
-      if (signal.onabort) notify(signal.onabort, event);
+      signal.dispatchEvent(new Event("abort"));
     };
   }
 
@@ -136,13 +135,22 @@ export class AbortSignal extends EventTarget {
     return signal;
   }
 
+  get onabort(): ((event: Event) => void) | null {
+    return this.#onabort;
+  }
+
+  set onabort(listener) {
+    this.#onabort = listener;
+    this.addEventListener("abort", this.#callOnabort);
+  }
+
   get aborted(): boolean {
     if (!this.#isAborted) this.#refresh?.();
     return this.#isAborted;
   }
 
   get reason(): unknown {
-    return this.#reason;
+    return this.aborted ? this.#reason : undefined;
   }
 
   throwIfAborted(): void {

@@ -58,8 +58,20 @@ function requireComplete({ headers, body }: Hop): void {
   }
 }
 
+/** Passes the `cache` option on to proxies, which could otherwise return a stale response. */
+function addCacheHeaders({ cache, headers }: Request): void {
+  if (!/^(no-cache|no-store|reload)$/.test(cache)) return;
+  const control = cache === "no-cache" ? "max-age=0" : "no-cache";
+  if (!headers.has("cache-control")) headers.set("cache-control", control);
+  if (cache !== "no-cache" && !headers.has("pragma")) headers.set("pragma", "no-cache");
+}
+
 async function follow(request: Request): Promise<Response> {
   if (request.integrity) throw new TypeError("fetch does not check integrity here; use subtle");
+  if (!/^(about:client)?$/.test(request.referrer)) {
+    throw new TypeError("fetch has no referrer option here; set the header Referer");
+  }
+  addCacheHeaders(request);
   const content = contentOfBody(request);
   const { method, url, signal } = request;
   let hop: Hop = { method, url, headers: request.headers, body: undefined };

@@ -30,7 +30,7 @@ export class Headers {
       return;
     }
     for (const pair of Symbol.iterator in init ? init : Object.entries(init)) {
-      const parts = [...pair];
+      const parts = typeof pair === "string" ? [] : [...pair];
       if (parts.length !== 2) throw new TypeError("a header must be a pair of name and value");
       this.append(parts[0], parts[1]);
     }

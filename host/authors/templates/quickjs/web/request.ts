@@ -54,6 +54,8 @@ export class Request extends Body {
   readonly #stored: Stored;
   #signal: AbortSignal | null | undefined;
 
+  declare readonly cache: string;
+  declare readonly referrer: string;
   declare readonly redirect: string;
   declare readonly integrity: string;
 
@@ -69,6 +71,7 @@ export class Request extends Body {
 
   constructor(input: unknown, options?: RequestInit | null) {
     const init = options ?? {};
+    if (Reflect.get(init, "dispatcher")) throw new TypeError("fetch cannot use a dispatcher here");
     const base = input instanceof Request ? input : undefined;
     const url = base?.url ?? normalize(String(input));
     const method = checkedMethod(init.method ?? base?.method ?? "GET");

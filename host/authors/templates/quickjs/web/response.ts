@@ -35,7 +35,8 @@ export class Response extends Body {
   }
 
   constructor(body?: unknown, init?: ResponseInit | null) {
-    const { status = 200, statusText = "", headers: given } = init ?? {};
+    const { status: code = 200, statusText = "", headers: given } = init ?? {};
+    const status = Math.trunc(code);
     if (!(status >= 200 && status <= 599)) throw new RangeError("status must be from 200 to 599");
     const headers = new Headers(given);
     const content = Content.of(body, headers);

@@ -21,7 +21,8 @@ class Collator {
 class Locale {
   readonly baseName = "en-US";
 
-  constructor(tag: string) {
+  constructor(tag: string, options?: object) {
+    if (options !== undefined) unsupported("options for Locale");
     requireEnglish(tag);
   }
 
