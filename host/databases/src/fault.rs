@@ -72,6 +72,12 @@ pub(crate) enum Fault {
     )]
     SessionSetting(String),
     #[error(
+        "a batch cannot start, because the database user may not read pg_trigger, in which the \
+         host checks for deferrable triggers; grant the user SELECT on pg_catalog.pg_trigger, or \
+         set batch = 1 on the process"
+    )]
+    TriggersUnreadable,
+    #[error(
         "the database server sent a response that the host did not expect; check that the URL \
         names a PostgreSQL server"
     )]
@@ -125,6 +131,7 @@ impl Fault {
             | Self::InboxReplaced
             | Self::ServerReplaced
             | Self::SessionSetting(_)
+            | Self::TriggersUnreadable
             | Self::Unexpected
             | Self::Thread(_) => return DatabaseError::unavailable(text),
         };

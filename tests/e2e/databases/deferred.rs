@@ -134,3 +134,16 @@ fn a_deferred_trigger_sees_the_setting_that_a_stored_function_made_for_its_messa
     scene.host.wait_for_depth(REPORTS, 2);
     assert_eq!(scene.notes(), "1");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn explain_names_the_privilege_that_a_batch_lacks() {
+    let scene = Scene::start("batch = 10", &[]);
+    scene.server.psql("REVOKE SELECT ON pg_trigger FROM PUBLIC");
+    scene.host.put_together(QUEUE, &[r#"["SELECT 1"]"#; 2]);
+    until("explain to name the privilege", || {
+        succeed(&scene.host, &["explain", QUEUE]).contains("pg_catalog.pg_trigger")
+    });
+    scene.server.psql("GRANT SELECT ON pg_trigger TO PUBLIC");
+    scene.host.wait_for_depth(REPORTS, 2);
+}

@@ -30,6 +30,17 @@ const OBJECT_IN_USE: &str = "55006";
 pub(super) const HAS_DEFERRABLE_TRIGGER: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_trigger
     WHERE tgdeferrable AND NOT tgisinternal AND tgenabled <> 'D')";
 
+/// Names the cause if `fault` is the server's refusal to run [`HAS_DEFERRABLE_TRIGGER`]. The
+/// summary of any other server error shows only its SQLSTATE.
+pub(super) fn explain_refusal(fault: Fault) -> Fault {
+    match fault {
+        Fault::Server(it) if it.sqlstate == "42501" && it.message.contains("pg_trigger") => {
+            Fault::TriggersUnreadable
+        }
+        other => other,
+    }
+}
+
 /// The state of a transaction that several handler calls may share.
 pub(super) struct Batch {
     /// The idle-in-transaction timeout, in milliseconds.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use oncue_core::sql::{Rows, Scalar};
 use oncue_manager::contract::database::{Begin, Begun, InboxKey};
 
-use super::batch::{Batch, HAS_DEFERRABLE_TRIGGER};
+use super::batch::{Batch, HAS_DEFERRABLE_TRIGGER, explain_refusal};
 use super::{OpenTransaction, host_timeout};
 use crate::connection::{Connection, field, text};
 use crate::connector::{Backend, start_time};
@@ -171,7 +171,8 @@ impl OpenTransaction {
         }
         let table = inbox.map_or(Parameter::Null, |it| parameter(&it.table));
         connection.query(SESSION, &[table, parameter(random_seed())], 0)?;
-        let results = connection.run(host_timeout(&attributes)).await?;
+        let results = connection.run(host_timeout(&attributes)).await;
+        let results = results.map_err(explain_refusal)?;
         let row = results.last();
         let (Scalar::Integer(process), Scalar::Timestamptz(started)) =
             (field(row, 0)?, field(row, 1)?)
