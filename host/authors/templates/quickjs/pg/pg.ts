@@ -7,7 +7,7 @@
 import * as host from "oncue:sql/postgres@0.1.0";
 import * as parsers from "pg-types";
 import { Session } from "./session.ts";
-import { changesOf, type Settings } from "./settings.ts";
+import { changesOf, mayUseTables, type Settings } from "./settings.ts";
 import { commandOf, controlOf } from "./statement.ts";
 import { parameter, textOf } from "./values.ts";
 
@@ -124,6 +124,7 @@ abstract class Queryable {
   constructor(config: ClientConfig = {}) {
     this.options = checked(config);
     this.#session = new Session(config.database);
+    this.#session.settings.isPool = this instanceof Pool;
   }
 
   /** Makes a client expect this pool's settings, as if the pool had reused a connection. */
@@ -176,7 +177,7 @@ abstract class Queryable {
     }
     const { database, settings } = this.#session;
     const changes = changesOf(command, config.text, parameters);
-    if (changes.length === 0) settings.check();
+    if (changes.length === 0 || mayUseTables(command, config.text)) settings.check(changes);
     const found = host.query(database, config.text, parameters);
     for (const change of changes) settings.record(change);
     return { command, ...convert(found, config) };

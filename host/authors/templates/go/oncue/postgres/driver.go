@@ -96,7 +96,7 @@ func (c *conn) run(ctx context.Context, text string, args []driver.NamedValue) (
 		return nil, err
 	}
 	changes := settingChanges(text, args)
-	if err := c.checkSettings(); err != nil && len(changes) == 0 {
+	if err := c.checkSettings(changes); err != nil && (len(changes) == 0 || mayUseTables(text)) {
 		return nil, err
 	}
 	result, err := query(c.database, text, args)
@@ -110,7 +110,7 @@ func (c *conn) run(ctx context.Context, text string, args []driver.NamedValue) (
 		return nil, err
 	}
 	for _, change := range changes {
-		c.recordSetting(change.name, change.value)
+		c.recordSetting(change)
 	}
 	return result, nil
 }

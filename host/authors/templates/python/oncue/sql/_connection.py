@@ -10,7 +10,7 @@ from wit_world.imports import postgres
 from .._values import optional, required
 from ._errors import InterfaceError, ProgrammingError, call
 from ._placeholders import Parameters, number
-from ._settings import Settings, changes_of, forget_settings
+from ._settings import Settings, changes_of, forget_settings, may_use_tables
 from ._values import checked_text, from_field, to_parameter
 
 Row = tuple[Any, ...]
@@ -107,8 +107,8 @@ class Connection:
         statement = checked_text(required(statement, str, "statement"))
         text, values = (statement, []) if parameters is None else number(statement, parameters)
         converted = [to_parameter(value) for value in values]
-        if not (changes := changes_of(text, values)):
-            self._settings.check()
+        if not (changes := changes_of(text, values)) or may_use_tables(text):
+            self._settings.check(ignored=[it.name for it in changes])
         if self not in _in_transaction:
             self._check_alone()
             if not self.autocommit:
@@ -118,7 +118,8 @@ class Connection:
                 self._has_only_read = True
         self._has_only_read &= text.lstrip()[:6].upper().startswith(("SELECT", "SHOW"))
         rows = call(postgres.query, self.database, text, converted)
-        self._settings.record(changes)
+        for change in changes:
+            self._settings.record(change)
         return rows
 
 

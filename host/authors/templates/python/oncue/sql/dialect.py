@@ -15,7 +15,7 @@ from sqlalchemy.dialects.postgresql import ARRAY, base, pg8000, pg_catalog, rang
 from oncue import sql
 
 from ._ranges import MultiRange, SingleRange
-from ._settings import Settings
+from ._settings import EXPIRED, SettingExpired, Settings
 
 SETTINGS = (
     "SELECT current_setting('server_version_num')::int, current_schema()::text, "
@@ -55,6 +55,19 @@ def _note_proxy(connection: Any, _record: object, proxy: object) -> None:
     """Lets a connection keep its proxy alive during a transaction. The hook `do_begin` would miss
     the statements of a raw cursor, which SQLAlchemy never sees."""
     connection._pool_proxy = weakref.ref(proxy)
+
+
+def _replace_if_expired(connection: Any, _record: object, _proxy: object) -> None:
+    """Makes the pool reconnect, so that its `connect` listeners make their settings again."""
+    if EXPIRED in connection._settings.expected.values():
+        raise exc.DisconnectionError("the connection's settings ended with their unit of work")
+
+
+def _unsupported_mode(option: str, fix: str) -> Exception:
+    return exc.ArgumentError(
+        f"{option}=True is not supported, because a handler's transaction is nested in the "
+        f"message's transaction, which the host has already begun; {fix}"
+    )
 
 
 class _Connection(sql.Connection):
@@ -131,6 +144,7 @@ class Dialect(base.PGDialect):
 
     @classmethod
     def engine_created(cls, engine: Any) -> None:
+        event.listen(engine, "checkout", _replace_if_expired)
         event.listen(engine, "checkout", _note_proxy)
 
     def create_connect_args(self, url: Any) -> tuple[list[Any], dict[str, Any]]:
@@ -145,9 +159,22 @@ class Dialect(base.PGDialect):
         connection = _Connection(*arguments, **options)
         connection.parse_json = self._json_deserializer or connection.parse_json
         # An engine normally reuses its connection, so a handler may rely on earlier settings.
-        connection._settings.expected = dict(self._last_settings.expected)
+        earlier = self._last_settings.expected.items()
+        connection._settings.expected = {name: it for name, it in earlier if it is not EXPIRED}
         self._last_settings = connection._settings
         return connection
+
+    def is_disconnect(self, e: Exception, connection: Any, cursor: Any) -> bool:
+        return isinstance(e, SettingExpired)
+
+    def set_readonly(self, connection: Any, value: bool) -> None:
+        if value:
+            fix = "remove the option, and use SET ROLE with a role that may only read"
+            raise _unsupported_mode("postgresql_readonly", fix)
+
+    def set_deferrable(self, connection: Any, value: bool) -> None:
+        if value:
+            raise _unsupported_mode("postgresql_deferrable", "remove the option")
 
     def do_ping(self, dbapi_connection: Any) -> bool:
         """Sends nothing, because the host checks its own connections."""
