@@ -97,6 +97,13 @@ const unsupportedSetup = (subject: string): TypeError =>
       "run SET in the handler, or put the settings on the database user",
   );
 
+/** Throws synchronously, because a caller that passes a callback ignores the returned promise. */
+function refuseCallback(method: string, callback: unknown): void {
+  if (typeof callback === "function") {
+    throw new TypeError(`${method} takes no callback here; await its result`);
+  }
+}
+
 function checked(config: ClientConfig): ClientConfig {
   const address = ["connectionString", "host", "port", "user", "password"];
   if (typeof config !== "object" || address.some((name) => Reflect.get(config, name))) {
@@ -184,13 +191,19 @@ abstract class Queryable {
   }
 
   /** Rolls back an open transaction, as closing a connection does. */
-  async end(): Promise<void> {
+  end(callback?: never): Promise<void> {
+    refuseCallback("end", callback);
+    return this.#rollBack();
+  }
+
+  async #rollBack(): Promise<void> {
     if (this.#session.isInTransaction) await this.query("ROLLBACK");
   }
 
   /** Ignores the listener. Throws for the events whose listeners usually prepare a session. */
   on(event: string, _listener: (...values: never[]) => void): this {
     if (event === "notification") throw new TypeError("a handler cannot LISTEN; use a queue");
+    if (event === "drain") throw new TypeError('there is no "drain" event; await each query');
     if (/^(connect|acquire|release)$/.test(event)) {
       throw unsupportedSetup(`listeners for the event "${event}"`);
     }
@@ -200,8 +213,9 @@ abstract class Queryable {
 
 export class Client extends Queryable {
   /** Does nothing, because the host owns the connection. */
-  async connect(): Promise<this> {
-    return this;
+  connect(callback?: never): Promise<this> {
+    refuseCallback("connect", callback);
+    return Promise.resolve(this);
   }
 
   /** Returns the client to its pool. With an argument, it also rolls back an open transaction. */
@@ -216,10 +230,11 @@ export type PoolConfig = ClientConfig;
 
 export class Pool extends Queryable {
   /** Returns a client for a transaction. Other clients wait while that transaction is open. */
-  async connect(): Promise<Client> {
+  connect(callback?: never): Promise<Client> {
+    refuseCallback("connect", callback);
     const client = new Client(this.options);
     this.lendSettings(client);
-    return client;
+    return Promise.resolve(client);
   }
 }
 
@@ -229,6 +244,10 @@ const shared = new Pool();
 export const query = <Row = QueryResultRow>(
   statement: string | QueryConfig,
   values?: readonly unknown[],
-): Promise<QueryResult<Row>> => shared.query(statement, values);
+  callback?: never,
+): Promise<QueryResult<Row>> => {
+  refuseCallback("query", callback);
+  return shared.query(statement, values);
+};
 
 export default { Client, DatabaseError, Pool, query, types };
