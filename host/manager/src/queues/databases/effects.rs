@@ -41,6 +41,10 @@ pub(crate) struct Effects {
     /// own messages. If it consumed several input messages, only one of their rows holds these
     /// puts.
     pub(crate) puts: Vec<StoredPut>,
+    /// The row that holds the puts, if they belong to several input messages. That row names
+    /// itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) shared_row: Option<InboxKey>,
 }
 
 /// A handler's put as it is stored in an inbox row. It carries no depth limit, because a full queue

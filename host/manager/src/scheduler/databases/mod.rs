@@ -9,6 +9,7 @@ mod committed_puts;
 mod health;
 mod resolve;
 mod restores;
+mod shared_puts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -18,6 +18,7 @@ use oncue_store::fail_point::{self, SQL_RESOLVE_ABORT};
 use oncue_store::{CommitError, StoreError};
 
 use super::committed_puts::{InboxUsers, accepted, reapplied};
+use super::shared_puts::{Loaded, SharedPuts, marker};
 use crate::contract::database::DatabaseError;
 use crate::observe::metrics::By;
 use crate::queues::databases::effects::{Cipher, Effects};
@@ -98,9 +99,10 @@ pub(super) async fn resolve(
         let deleted = || Ok(Verdict::Unknowable("its definition was deleted".to_owned()));
         verdicts.resize_with(doubts.len(), deleted);
     }
+    let judged = load_shared_puts(&shared, doubts, verdicts, &mut round).await;
     // All units are submitted before any is awaited, so that they share a sync.
     let mut submitted = Vec::new();
-    for (doubt, verdict) in doubts.into_iter().zip(verdicts) {
+    for (doubt, verdict) in judged {
         let plan = |verdict| {
             settlement(&shared, &doubt, verdict, &inbox_users).map_err(|it| it.to_string())
         };
@@ -125,6 +127,37 @@ pub(super) async fn resolve(
         }
     }
     round
+}
+
+/// Completes the verdicts whose puts are in another message's row. Returns the messages that this
+/// round settles, and leaves the others in `round`.
+async fn load_shared_puts(
+    shared: &ManagerState,
+    doubts: Vec<Doubt>,
+    verdicts: Vec<Result<Verdict, String>>,
+    round: &mut Round,
+) -> Vec<(Doubt, Result<Verdict, String>)> {
+    let (mut puts, mut judged) = (SharedPuts::default(), Vec::new());
+    let mut postponed = Vec::new();
+    for (doubt, mut verdict) in doubts.into_iter().zip(verdicts) {
+        let loaded = match &mut verdict {
+            Ok(Verdict::Committed(effects, _)) => puts.load(shared, &doubt, effects).await,
+            _ => Ok(Loaded::Ready),
+        };
+        match loaded {
+            Ok(Loaded::Ready) => judged.push((doubt, verdict)),
+            Ok(Loaded::Postponed) => postponed.push(doubt),
+            Ok(Loaded::Missing) => {
+                let why = "the row in the table oncue_inbox that holds the handler's puts was \
+                           deleted or altered";
+                judged.push((doubt, Ok(Verdict::Unknowable(why.to_owned()))));
+            }
+            Err(why) => round.stuck.push((doubt, why)),
+        }
+    }
+    postponed.append(&mut round.unasked);
+    round.unasked = postponed;
+    judged
 }
 
 /// Decides whether a message's database transaction committed, from the message's row in the inbox
@@ -209,6 +242,9 @@ fn settlement(
             // If the message is gone and another task committed the row, that task's puts are done.
             is_recovered = is_own || message.is_some();
             if is_recovered && !canary("recovery-drops-puts") {
+                if !effects.puts.is_empty() {
+                    unit.writes.extend(effects.shared_row.as_ref().map(marker));
+                }
                 for put in effects.puts {
                     unit.puts.extend(match is_own {
                         true => Some(accepted(shared, put.into())?),

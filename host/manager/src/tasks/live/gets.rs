@@ -10,6 +10,7 @@ use oncue_core::target::Wanted;
 use oncue_store::{Browse, Page, Select};
 
 use super::session::LiveSession;
+use super::shared_limits::has_room_for_get;
 use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
 use crate::contract::probe::SessionCall;
 use crate::contract::task::Delivered;
@@ -108,12 +109,7 @@ impl LiveSession {
         if unit.taken.is_empty() && self.should_end() {
             return Ok(Got::Stop);
         }
-        let bound = if self.queue_state.is_limited() {
-            1
-        } else {
-            self.spec.attributes.max_unit
-        };
-        if unit.taken.len() >= bound as usize || unit.input_bytes >= self.byte_limit() {
+        if !has_room_for_get(self, &unit)? {
             return Ok(Got::Stop);
         }
         self.memory.cover(&self.shared, unit.bytes())?;

@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering;
 use oncue_core::outcome::Outcome;
 
 use super::session::LiveSession;
+use crate::contract::port::PortError;
 use crate::contract::task::CallReport;
+use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::state::MAX_KEYS;
 
 /// The total size of puts and key-value writes at which a batch of handler calls is committed
@@ -19,9 +21,51 @@ const BATCH_BYTES: u64 = 16 << 20;
 pub(super) fn is_batch_full(session: &LiveSession, calls: usize) -> bool {
     let unit = session.unit.lock();
     let would_pass = |used: usize, max: usize| used + used / calls > max;
+    let attributes = &session.spec.attributes;
     unit.output_bytes >= BATCH_BYTES
-        || would_pass(unit.puts.len(), session.spec.attributes.max_puts as usize)
+        || unit.taken.len() > attributes.max_unit.max(attributes.batch) as usize
+        || would_pass(unit.puts.len(), attributes.max_puts as usize)
         || would_pass(unit.reads.len() + unit.writes.len(), MAX_KEYS)
+}
+
+/// Returns whether the handler may get another message. If not, its get returns `stop`.
+#[inline]
+pub(super) fn has_room_for_get(session: &LiveSession, unit: &OpenUnit) -> Result<bool, PortError> {
+    let has_room = unit.taken.len() < session.spec.attributes.max_unit as usize
+        && unit.input_bytes < session.byte_limit();
+    if session.spec.component.style.works_the_queue() {
+        return Ok(has_room && (!session.queue_state.is_limited() || unit.taken.is_empty()));
+    }
+    Ok(has_room || call_has_room(session, unit)?)
+}
+
+/// Applies the limits of a full unit of work to the current call alone. The kits report `stop` as
+/// an empty queue, so the other messages of a batch must never cause it.
+#[cold]
+fn call_has_room(session: &LiveSession, unit: &OpenUnit) -> Result<bool, PortError> {
+    let (attributes, max_bytes) = (&session.spec.attributes, session.byte_limit());
+    let own = 1 + unit.call_reads.gets as usize;
+    if unit.input_bytes < max_bytes {
+        if own + unit.call_reads.replies.len() < attributes.max_unit as usize {
+            return Ok(true);
+        }
+    } else if attributes.batch > 1 && unit.taken.iter().filter(|it| !it.is_reply).count() > own {
+        let sequence = unit.input.map(|id| id.sequence);
+        session.queue_state.failed_together(sequence);
+        return Err(PortError::Cancelled(format!(
+            "the batch reached the limit of {max_bytes} bytes of input, so this message is retried \
+             alone; no failed attempt is counted"
+        )));
+    }
+    if session.sql.is_none() {
+        // Released handlers may get in a loop, and rely on their own limit to end it.
+        return Ok(false);
+    }
+    Err(PortError::OutputLimit(format!(
+        "the handler call reached its limit of {max_unit} messages or {max_bytes} bytes of input; \
+         get fewer messages per call, or raise max-unit or memory [output-limit]",
+        max_unit = attributes.max_unit
+    )))
 }
 
 /// Returns a reason if the handler call at `index` may have failed only because earlier calls used

@@ -14,7 +14,7 @@ use oncue_core::outcome::CallEnd;
 use oncue_core::sql::{SqlAction, SqlRequest, SqlResult};
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::database::simulated::SimulatedDatabase;
-use oncue_manager::contract::port::PortError;
+use oncue_manager::contract::port::{GetOptions, Got, PortError};
 use oncue_manager::contract::task::{CallReport, Delivered, TaskCost};
 use oncue_manager::queues::databases::intent;
 use oncue_manager::tasks::{Handler, TaskSession, drain};
@@ -71,7 +71,8 @@ pub(crate) async fn query(session: &TaskSession, statement: &str) -> Result<SqlR
 }
 
 /// Inserts the first part of a message's body and puts it to `out`. The other parts, after
-/// semicolons, are further statements whose errors it ignores, or `retry`.
+/// semicolons, are further statements whose errors it ignores, `retry`, or `get`, which must find
+/// a message on the queue `side`.
 struct Teller(Arc<TaskSession>);
 
 impl Teller {
@@ -84,6 +85,14 @@ impl Teller {
             if part == "retry" {
                 return Ok(retry());
             }
+            if part == "get" {
+                let options = GetOptions {
+                    queue: Some("side".parse().unwrap()),
+                    ..GetOptions::default()
+                };
+                assert!(matches!(session.get(options).await?, Got::Message(_)));
+                continue;
+            }
             let _ = query(session, part).await?;
         }
         Ok(CallEnd::Ok)
@@ -94,7 +103,7 @@ impl Handler for Teller {
     async fn call(&mut self, message: &Arc<Delivered>) -> CallReport {
         report(match self.book(&text(&self.0, message)).await {
             Ok(end) => end,
-            Err(PortError::Cut(_)) => trapped(),
+            Err(PortError::Cut(_) | PortError::OutputLimit(_)) => trapped(),
             Err(error) => CallEnd::HostFailed(error.to_string()),
         })
     }
@@ -129,6 +138,15 @@ impl Bank {
     fn serving(process: Pairs<'_>, queue: Pairs<'_>) -> Self {
         let mut bank = Self::new();
         bank.serve(process, queue);
+        bank
+    }
+
+    /// Returns a bank whose teller may get from `side`, which has `count` messages.
+    fn with_side(process: Pairs<'_>, count: usize) -> Self {
+        let process = [process, &[("grants.get", "side")]].concat();
+        let mut bank = Self::serving(&process, &[("backout-threshold", "1")]);
+        bank.rig.define("side", &[("trigger", "none")]);
+        bank.rig.put_all(vec![plain("side", "x"); count]).unwrap();
         bank
     }
 

@@ -35,6 +35,13 @@ fn restored_without_database(expiry: Option<u64>, is_saved: fn(&String) -> bool)
     old.rig.put_with("in", "a", options);
     let header = old.rig.browse("in")[0].message.header.clone();
     old.run();
+    let new = empty_successor(&old, is_saved);
+    new.put_back(header);
+    new
+}
+
+/// Returns a restored bank without messages, which uses the same database server as `old`.
+fn empty_successor(old: &Bank, is_saved: fn(&String) -> bool) -> Bank {
     let memory = Arc::new(MemoryStore::new(2, 1 << 30));
     memory.skip_range();
     let keys = old.store.state_keys("oncue/inbox", None, 10).unwrap();
@@ -52,8 +59,27 @@ fn restored_without_database(expiry: Option<u64>, is_saved: fn(&String) -> bool)
     new.store.commit(unit).wait().unwrap();
     new.rig.define("out", &[]);
     new.rig.define("in", &[("trigger", "none")]);
-    new.put_back(header);
     new
+}
+
+#[test]
+fn any_restored_messages_of_one_call_bring_back_its_puts_once() {
+    for saved in [&[0_usize][..], &[1], &[0, 1], &[1, 0]] {
+        let mut old = Bank::with_side(&[], 1);
+        old.put(&["a;get"]);
+        let headers = ["side", "in"].map(|queue| old.rig.browse(queue)[0].message.header.clone());
+        old.run();
+        let mut bank = empty_successor(&old, |_| true);
+        bank.define(LEDGER);
+        bank.serve(&[], &[]);
+        bank.rig.define("in", &[("trigger", "first")]);
+        for index in saved {
+            bank.put_back(headers[*index].clone());
+            bank.pass(2);
+            bank.assert_booked(&["a"]);
+            assert_eq!((bank.rig.depth("in"), bank.rig.depth(DEAD)), (0, 0));
+        }
+    }
 }
 
 #[test]

@@ -276,3 +276,22 @@ fn a_replay_gets_the_recorded_results_without_a_database() {
     assert!(detail.contains("affected: 2") && detail.contains("42601"));
     assert_eq!(detail, bank.dead_letter().1);
 }
+
+#[test]
+fn gets_find_messages_while_a_failed_batch_is_retried_and_only_the_culprit_fails() {
+    let mut bank = Bank::with_side(&[("batch", "3")], 3);
+    bank.put(&["a;get", "orphan;get", "c;get"]);
+    bank.pass(2);
+    bank.assert_booked(&["a", "c"]);
+    assert_eq!(bank.rig.bodies(DEAD), ["orphan;get"]);
+    assert_eq!(bank.rig.depth("side"), 1);
+}
+
+#[test]
+fn only_a_call_that_exceeds_max_unit_alone_fails() {
+    let mut bank = Bank::with_side(&[("batch", "3"), ("max-unit", "2")], 9);
+    bank.put(&["a;get", "b;get;get", "c;get"]);
+    bank.pass(2);
+    bank.assert_booked(&["a", "c"]);
+    assert_eq!(bank.rig.bodies(DEAD), ["b;get;get"]);
+}

@@ -107,7 +107,13 @@ impl LiveSession {
             }
             self.pass_on(sql, &mut state, database, &completed).await?;
             if self.shared.databases.is_backlogged(database) {
-                return Ok(Got::Stop);
+                if self.spec.component.style.works_the_queue() {
+                    return Ok(Got::Stop);
+                }
+                // A per-message handler would mistake `stop` for an empty queue.
+                return Err(sql.interrupted(format!(
+                    "database \"{database}\" has messages in doubt, which must be settled first"
+                )));
             }
         }
     }

@@ -4,6 +4,8 @@
 //! `COMMIT` may have been sent, the unit's messages are never released. Either the store commits
 //! the unit, or the messages pass to the scheduler, which settles them from their inbox rows.
 
+use std::collections::BTreeMap;
+
 use oncue_core::backout::{self, Decision, Trouble};
 use oncue_core::canary::canary;
 use oncue_core::names::DatabaseName;
@@ -24,7 +26,7 @@ use crate::queues::databases::last_commits;
 use crate::tasks::commit_errors::{check_put_bytes, refused_commit};
 use crate::tasks::live::session::LiveSession;
 use crate::tasks::live::submitted::leave_in_doubt;
-use crate::tasks::open_unit::OpenUnit;
+use crate::tasks::open_unit::{OpenUnit, TakenMessage};
 use crate::tasks::progress::bare_report;
 use crate::tasks::task::Task;
 
@@ -68,22 +70,44 @@ impl Drop for Committing<'_> {
 }
 
 /// Decides in which row of the database's inbox table of processed messages each put is saved.
-/// `keys` names one row per input message, and must not be empty. Returns one list of puts per key.
+/// `keys` names one row per input message, and must not be empty. Returns one value per key.
 ///
 /// A handler call's puts are saved with the first of that call's own input messages, because a
 /// restore or a redrive may bring back only part of a batch. If the handler gets its own messages
-/// (trigger style), all puts are saved in the first row.
-fn puts_by_row(puts: &[Put], calls: &[SuccessfulCall], keys: &[InboxKey]) -> Vec<Vec<StoredPut>> {
-    let mut rows: Vec<Vec<StoredPut>> = keys.iter().map(|_| Vec::new()).collect();
-    let mut rest = puts.iter().cloned().map(StoredPut::from);
+/// (trigger style), all puts are saved in the first row. The rows of the other messages refer to
+/// that row, because a backup may contain any one of them.
+fn effects_by_row(
+    token: &str,
+    puts: &[Put],
+    calls: &[SuccessfulCall],
+    keys: &[InboxKey],
+) -> Vec<Effects> {
+    let mut rows = Vec::from_iter(keys.iter().map(|_| Effects {
+        token: token.to_owned(),
+        puts: Vec::new(),
+        shared_row: None,
+    }));
+    let mut save = |members: Vec<usize>, puts: &[Put]| {
+        let first = members.iter().copied().min().unwrap_or(0);
+        rows[first]
+            .puts
+            .extend(puts.iter().cloned().map(StoredPut::from));
+        if members.len() > 1 && !puts.is_empty() {
+            for member in members {
+                rows[member].shared_row = Some(keys[first].clone());
+            }
+        }
+    };
+    let row_of = BTreeMap::from_iter(keys.iter().enumerate().map(|(row, key)| (key.message, row)));
     let mut stored = 0;
     for call in calls {
-        let is_of_call = |key: &InboxKey| call.messages.contains(&key.message);
-        let row = keys.iter().position(is_of_call).unwrap_or(0);
-        rows[row].extend(rest.by_ref().take(call.puts_end.saturating_sub(stored)));
-        stored = call.puts_end;
+        let members = call.messages.iter().filter_map(|id| row_of.get(id));
+        let end = call.puts_end.clamp(stored, puts.len());
+        save(members.copied().collect(), &puts[stored..end]);
+        stored = end;
     }
-    rows[0].extend(rest);
+    let owners = if calls.is_empty() { keys.len() } else { 1 };
+    save((0..owners).collect(), &puts[stored..]);
     rows
 }
 
@@ -264,18 +288,14 @@ impl LiveSession {
         let inbox = state.transactions.exactly_once.take();
         let inbox = inbox.ok_or(PortError::Stopping)?;
         let (database, keep_for) = (inbox.open.database.clone(), inbox.keep_for);
-        let (puts, owner) = {
+        let (effects, owner) = {
             let mut unit = self.unit.lock();
             unit.start_timers(&self.shared);
-            let puts = puts_by_row(&unit.puts, &state.transactions.calls, keys);
-            (puts, unit.owner)
+            let (token, calls) = (&state.intents.token, &state.transactions.calls);
+            (effects_by_row(token, &unit.puts, calls, keys), unit.owner)
         };
         let mut rows = Vec::with_capacity(keys.len());
-        for (key, puts) in keys.iter().zip(puts) {
-            let effects = Effects {
-                token: state.intents.token.clone(),
-                puts,
-            };
+        for (key, effects) in keys.iter().zip(effects) {
             let value = cipher.seal(key, &effects, self.shared.random.secret());
             rows.push((key.clone(), value));
         }
@@ -338,8 +358,11 @@ impl LiveSession {
         if !has_failures && unit.input.is_none_or(excuse) {
             return;
         }
-        let ([taken], [doubt]) = (&unit.taken[..], doubts) else {
-            let sequences = unit.taken.iter().map(|taken| taken.place().1);
+        let suspects = &unit.taken[..self.suspect_count(&unit.taken)];
+        let is_first = |id| suspects.first().map(|it| it.delivered.message.header.id) == Some(id);
+        let doubt = doubts.iter_mut().find(|it| is_first(it.intent.key.message));
+        let ([taken], Some(doubt)) = (suspects, doubt) else {
+            let sequences = suspects.iter().map(|taken| taken.place().1);
             return self.queue_state.failed_together(sequences);
         };
         let Some(queue_state) = self.shared.queue_state(&taken.delivered.queue) else {
@@ -358,9 +381,27 @@ impl LiveSession {
         }
     }
 
+    /// Returns how many messages at the start of `taken` can be blamed for a failed commit. The
+    /// rest were taken by successful per-message calls, which would take them again on a retry.
+    fn suspect_count(&self, taken: &[TakenMessage]) -> usize {
+        if self.spec.component.style.works_the_queue() {
+            return taken.len();
+        }
+        let is_input =
+            |it: &TakenMessage| it.is_done || it.disposition != Some(Disposition::Remove);
+        let last = taken.iter().rposition(is_input);
+        last.map_or(taken.len(), |index| index + 1)
+    }
+
     /// Backs out a unit of work whose transactions did not commit.
     pub(in crate::tasks::live) async fn back_out_uncommitted(&self, error: &PortError) {
         let is_counted = !matches!(error, PortError::Cancelled(_) | PortError::Stopping);
+        let (owner, others) = {
+            let mut unit = self.unit.lock();
+            let count = self.suspect_count(&unit.taken);
+            (unit.owner, unit.taken.split_off(count))
+        };
+        self.release(owner, &others);
         let (sequences, has_failures) = {
             let mut guard = self.unit.lock();
             let unit = &mut *guard;

@@ -1,0 +1,95 @@
+//! Recovers the puts of a handler call that consumed several messages.
+//!
+//! One inbox row holds the puts, and the others refer to it. A restore can bring back any of the
+//! messages. The first to be settled applies the puts, and stores a marker for the others.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use oncue_core::unit_of_work::StateWrite;
+
+use crate::contract::database::InboxKey;
+use crate::queues::ManagerState;
+use crate::queues::databases::effects::{Cipher, Effects};
+use crate::queues::databases::intent::{Doubt, record_name};
+
+const NAMESPACE: &str = "oncue/inbox";
+
+/// The total size of the referenced rows after which a round reads no more of them, in bytes.
+const ROUND_BYTES: usize = 16 << 20;
+
+/// The result of [`SharedPuts::load`].
+pub(super) enum Loaded {
+    Ready,
+    /// The message must wait for the next round.
+    Postponed,
+    /// The row that holds the puts was deleted or altered.
+    Missing,
+}
+
+/// The shared rows that one round of lookups has used.
+#[derive(Default)]
+pub(super) struct SharedPuts {
+    rows: BTreeSet<InboxKey>,
+    bytes: usize,
+}
+
+/// Returns the write that records that the puts in `row` have been applied.
+pub(super) fn marker(row: &InboxKey) -> StateWrite {
+    StateWrite {
+        namespace: NAMESPACE.to_owned(),
+        key: format!("applied/{}/{}", row.message, row.put_time.0),
+        value: Some(Bytes::from_static(b"1")),
+    }
+}
+
+impl SharedPuts {
+    /// Sets `effects.puts` to the puts that must be applied when the message is settled. An error
+    /// says why they cannot be determined yet.
+    pub(super) async fn load(
+        &mut self,
+        shared: &ManagerState,
+        doubt: &Doubt,
+        effects: &mut Effects,
+    ) -> Result<Loaded, String> {
+        let Some(row) = effects.shared_row.clone() else {
+            return Ok(Loaded::Ready);
+        };
+        let message = doubt.intent.key.message;
+        let has_puts = row.message == message;
+        // The committing task wrote an intent for the shared row too, which recovers the puts.
+        let is_own = doubt
+            .records
+            .contains(&record_name(&effects.token, message));
+        let applied = shared.store.state(NAMESPACE, &marker(&row).key);
+        if applied.map_err(|it| it.to_string())?.is_some() || (is_own && !has_puts) {
+            effects.puts.clear();
+            return Ok(Loaded::Ready);
+        }
+        if self.bytes >= ROUND_BYTES || !self.rows.insert(row.clone()) {
+            return Ok(Loaded::Postponed);
+        }
+        if has_puts {
+            return Ok(Loaded::Ready);
+        }
+        let Some(pools) = &shared.databases.pools else {
+            return Ok(Loaded::Missing);
+        };
+        let lookup = pools
+            .look_up(&doubt.intent.database, vec![row.clone()])
+            .await;
+        // After a failure, the round ends instead of waiting for one timeout per message.
+        let lookup = lookup.inspect_err(|_| self.bytes = ROUND_BYTES);
+        let mut values = lookup.map_err(|it| it.to_string())?.values;
+        let value = values.pop().flatten().unwrap_or_default();
+        self.bytes += value.len();
+        let cipher = Cipher::of(shared).map_err(|it| it.to_string())?;
+        match cipher.open(&row, &value) {
+            Some(found) if found.token == effects.token => {
+                effects.puts = found.puts;
+                Ok(Loaded::Ready)
+            }
+            _ => Ok(Loaded::Missing),
+        }
+    }
+}
