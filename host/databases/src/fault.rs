@@ -51,7 +51,10 @@ pub(crate) enum Fault {
     PoolEmpty(u32),
     #[error("{0}")]
     Server(Box<ServerError>),
-    #[error("the inbox table cannot be used ({cause}); ask a database administrator to run: {fix}")]
+    #[error(
+        "the inbox table cannot be used ({cause}); ask a database administrator to set the user's \
+         search_path in their own session, and to run: {fix}"
+    )]
     Inbox { cause: String, fix: String },
     #[error(
         "the transaction was not started, because the inbox table (oncue_inbox) has just been \
@@ -72,9 +75,8 @@ pub(crate) enum Fault {
     )]
     SessionSetting(String),
     #[error(
-        "a batch cannot start, because the database user may not read pg_trigger, in which the \
-         host checks for deferrable triggers; grant the user SELECT on pg_catalog.pg_trigger, or \
-         set batch = 1 on the process"
+        "batches need SELECT on pg_catalog.pg_trigger, to check for deferrable triggers; grant it \
+         to the database user, or set batch = 1 on the process"
     )]
     TriggersUnreadable,
     #[error(

@@ -247,7 +247,11 @@ impl Manager {
     fn append_last_failure(&self, queue: &QueueName, text: &mut String) -> Option<LastCause> {
         let records = self.shared.records.newest_first();
         let record = records.iter().find(|record| {
-            record.queue == *queue && record.outcome.is_some_and(Outcome::is_failure)
+            // A failure of the host or of a database releases the message, but also backs off.
+            let is_host_failure =
+                record.outcome == Some(Outcome::Released) && record.detail.is_some();
+            record.queue == *queue
+                && (is_host_failure || record.outcome.is_some_and(Outcome::is_failure))
         })?;
         let (task, ending) = (record.id, record.outcome?);
         let outcome = ending.as_str();
