@@ -64,7 +64,7 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
             let name = &address.schema;
             return Err(unsupported(format!(
                 "the user may not create tables in schema \"{name}\"; create a schema for the user \
-                 with CREATE SCHEMA {name} AUTHORIZATION <role>"
+                 with CREATE SCHEMA \"{name}\" AUTHORIZATION <role>"
             )));
         }
         0 => "no store yet".to_owned(),
@@ -257,7 +257,7 @@ fn log(row: &Row) -> Found {
 
 fn tls(row: &Row, mode: Mode) -> Found {
     let cure = (!row.get::<_, bool>("is_local"))
-        .then_some("add ?sslmode=verify-full&sslrootcert=FILE to --store");
+        .then_some("set the parameters sslmode=verify-full and sslrootcert=FILE in the --store URL");
     match row.get("ssl") {
         true if mode == Mode::VerifyFull => ("encrypted, to a verified server".to_owned(), None),
         true if mode == Mode::VerifyCa => (

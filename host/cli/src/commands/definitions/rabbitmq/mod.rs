@@ -43,7 +43,9 @@ const FOREIGN: [(&str, &str, &str); 5] = [
     (
         "parameters",
         "parameter",
-        "oncue does not support shovels, federation, limits or operator policies",
+        "oncue does not support shovels, federation, limits or operator policies; replace an \
+         operator policy with queue arguments, as the manual's page on moving from RabbitMQ \
+         describes for policies",
     ),
     (
         "global_parameters",
@@ -73,13 +75,16 @@ const NO_DELIVERY_LIMIT: &str = "RabbitMQ 3 has no default delivery limit, but o
     x-delivery-limit=-1 (or the limit of the queue's policy) to the imported file and to the \
     clients' declarations";
 
-const QUEUE_POLICY: &str = "Run \"rabbitmqctl list_queues name effective_policy_definition\", and \
-    add only the queue settings that it shows, as \"x-\" arguments, to the imported file and to \
-    the clients' declarations";
+const QUEUE_POLICY: &str = "Run \"rabbitmqctl list_queues -p VHOST name \
+    effective_policy_definition\" with the imported virtual host, and add only the queue settings \
+    that it shows, as \"x-\" arguments, to the imported file and to the clients' declarations. If \
+    a queue already has such an argument, see the manual's page on moving from RabbitMQ for the \
+    value that applies";
 
-const EXCHANGE_POLICY: &str = "Run \"rabbitmqctl list_exchanges name arguments policy\", and give \
-    each exchange that has this policy the argument \"alternate-exchange\", with no prefix, in the \
-    imported file and in the clients' declarations";
+const EXCHANGE_POLICY: &str = "Run \"rabbitmqctl list_exchanges -p VHOST name arguments policy\" \
+    with the imported virtual host, and give each exchange that has this policy the argument \
+    \"alternate-exchange\", with no prefix, in the imported file and in the clients' declarations. \
+    Keep an argument that an exchange already has";
 
 /// A definition in a RabbitMQ export that was not imported, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
