@@ -231,10 +231,14 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
     Some(record)
 }
 
-/// The kinds of handler call whose target is arbitrary text, such as a URL or an address. When the
+/// The kinds of handler call whose target the handler chooses, such as a queue or a URL. When the
 /// host refuses such a call, the target is as confidential as a message, because a handler often
 /// takes it from the message that it is processing.
-const FREE_TARGETS: [&str; 8] = [
+const FREE_TARGETS: [&str; 12] = [
+    "put",
+    "get",
+    "browse",
+    "publish",
     "request",
     "resolve",
     "connect",
@@ -246,20 +250,21 @@ const FREE_TARGETS: [&str; 8] = [
 ];
 
 /// Redacts `what`, which describes a call that a handler of `queue` made and the host refused. The
-/// call's target, such as a queue, exchange or URL, is masked unless the identity may see it.
+/// call's target, such as a queue, exchange or URL, is masked unless the identity may browse
+/// `queue`. A queue or exchange must also be visible to the identity.
 fn refused_call(identity: &Identity, queue: &QueueName, what: &mut String) {
     let masked = match what.split_once(' ') {
+        _ if !identity.may_on(Right::Browse, queue) => FREE_TARGETS.into_iter().find(|verb| {
+            what.strip_prefix(*verb)
+                .is_some_and(|rest| rest.starts_with(' '))
+        }),
         Some((verb @ ("put" | "get" | "browse"), name)) => QueueName::new(name)
             .is_ok_and(|name| !identity.sees(&name))
             .then_some(verb),
         Some((verb @ "publish", name)) => ExchangeName::new(name)
             .is_ok_and(|name| !identity.sees_exchange(&name))
             .then_some(verb),
-        _ if identity.may_on(Right::Browse, queue) => None,
-        _ => FREE_TARGETS.into_iter().find(|verb| {
-            what.strip_prefix(*verb)
-                .is_some_and(|rest| rest.starts_with(' '))
-        }),
+        _ => None,
     };
     if let Some(verb) = masked {
         *what = format!("{verb} {HIDDEN}");
@@ -457,7 +462,11 @@ mod tests {
             ("b", "make a UDP socket", "make a UDP socket"),
             ("a", "publish payroll", "publish (hidden)"),
             ("a", "put c", "put (hidden)"),
-            ("b", "put a", "put a"),
+            ("a", "put b", "put b"),
+            ("b", "put a", "put (hidden)"),
+            ("b", "get a", "get (hidden)"),
+            ("b", "browse a", "browse (hidden)"),
+            ("b", "publish a", "publish (hidden)"),
         ] {
             let mut what = given.to_owned();
             refused_call(&reader(), &name(queue), &mut what);
