@@ -81,6 +81,9 @@ impl Need {
         if matches!((self, scope), (Self::SeesQueue, Scope::Queue(_))) {
             detail.push_str(", or any other right on that queue");
         }
+        if matches!(self, Self::Everywhere(_)) && !matches!(right, Right::Observe | Right::Admin) {
+            detail = format!("{detail}, such as one created with --{right} '*'");
+        }
         ApiError::new(Code::NotPermitted, detail)
     }
 }
@@ -128,6 +131,20 @@ mod tests {
     use oncue_core::definition::Pattern;
 
     use super::*;
+
+    #[test]
+    fn a_refusal_on_the_host_names_the_grant_if_there_is_one() {
+        let application = Identity {
+            role: Role::Application,
+            ..Identity::local()
+        };
+        let text = |right| {
+            let checked = Need::Everywhere(right).check(&application, Scope::Unnamed);
+            checked.expect_err("refused").to_string()
+        };
+        assert!(text(Right::Define).contains("--define '*'"));
+        assert!(!text(Right::Admin).contains("--admin"));
+    }
 
     #[test]
     fn a_name_that_is_none_needs_the_right_everywhere() {

@@ -74,7 +74,9 @@ pub(crate) struct CreateArgs {
     pub(crate) define: Vec<Pattern>,
     /// Allow pausing, triggering and clearing matching queues, and removing, releasing, discarding
     /// and redriving their messages. A redrive may reach any original queue. The pattern * also
-    /// allows pausing the host or a process, and rolling back plugins
+    /// allows pausing the host or a process, handing over to another host, draining machines,
+    /// rolling back and promoting plugins, changing plugin state, controlling channels and circuit
+    /// breakers, pinging databases, and closing client connections
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) operate: Vec<Pattern>,
     /// Allow choosing the process that handles matching queues, which also needs --define on them;
