@@ -184,6 +184,10 @@ fn verdict(trace: &RouteTrace) -> String {
     }
     match count {
         0 => "The message would reach no queue.".to_owned(),
+        _ if trace.queues.is_empty() => format!(
+            "The message would reach {} that you have no right to see.",
+            format::of(count, "queue")
+        ),
         _ => format!(
             "The message would reach {}: {}.",
             format::of(count, "queue"),

@@ -194,7 +194,7 @@ struct TaskPage {
     /// Whether the caller may open the plugin pages.
     sees_host: bool,
     puts: Vec<(String, u64)>,
-    refused: Vec<(String, u64)>,
+    refused: Vec<(String, String)>,
     notes: Vec<String>,
     flow: Flow,
 }
@@ -247,7 +247,9 @@ pub(super) async fn show(
             .iter()
             .map(|put| (put.queue.to_string(), put.messages))
             .collect(),
-        refused: refused.map(|r| (format::plain(&r.what), r.times)).collect(),
+        refused: refused
+            .map(|r| (format::plain(&r.what), format::of(r.times, "time")))
+            .collect(),
         notes: notes.map(|note| format::plain(note)).collect(),
         flow: flow(&record.steps),
         plugin: record.plugin,

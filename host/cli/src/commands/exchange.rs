@@ -351,6 +351,10 @@ fn verdict(trace: &RouteTrace) -> String {
     names.extend((hidden > 0).then(|| format!("{hidden} that you have no right to see")));
     match count {
         0 => "the message would reach no queue".to_owned(),
+        _ if trace.queues.is_empty() => format!(
+            "the message would reach {} that you have no right to see",
+            number_of(count, "queue")
+        ),
         _ => format!(
             "the message would reach {}: {}",
             number_of(count, "queue"),
