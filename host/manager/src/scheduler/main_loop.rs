@@ -35,6 +35,7 @@ use super::store_state::{StoreState, check_damage_alarm, check_share_alarms};
 use super::suspects::Suspects;
 use super::sweep::{Sweep, retry_parked};
 use super::targets::Targets;
+use super::unserved::name_quarantine;
 use crate::contract::status::AlarmsView;
 use crate::queues::event::Event;
 use crate::queues::{ManagerState, Phase, QueueState};
@@ -440,7 +441,10 @@ impl Manager {
             let priority = entry.attributes.trigger_priority;
             seen.oldest = self.shared.store.oldest(queue, priority);
         }
-        let changes = watch.check_alarms(&seen, both);
+        let mut changes = watch.check_alarms(&seen, both);
+        if let Some(reason) = &unserved {
+            name_quarantine(&self.cx.catalog, reason, &mut changes);
+        }
         if let Some(entry) = self.cx.catalog.queues.get_mut(queue) {
             entry.watch = watch;
         }

@@ -2,6 +2,7 @@
 //! Such a queue gets a line in the output of `explain`, and an alarm if it has a schedule. Defining
 //! it gives a warning, unless it has only the default trigger or its component is being compiled.
 
+use oncue_core::alarm::{Change, News};
 use oncue_core::definition::{Origin, TriggerType};
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::HoldReason;
@@ -33,6 +34,16 @@ pub(super) fn unserved_text(catalog: &Catalog, reason: &HoldReason) -> String {
         );
     }
     reason.to_string()
+}
+
+/// Replaces `reason` with its [`unserved_text`] in the alarms that quote it. The alarm rules do not
+/// know whether a plugin is quarantined.
+pub(super) fn name_quarantine(catalog: &Catalog, reason: &HoldReason, changes: &mut [Change]) {
+    for change in changes {
+        if let News::Raised(text) | News::Stands(text) = &mut change.news {
+            *text = text.replace(&reason.to_string(), &unserved_text(catalog, reason));
+        }
+    }
 }
 
 /// Returns a warning for a queue that has an explicit trigger but no runnable handler. A queue with

@@ -524,6 +524,11 @@ fn a_process_that_is_undefined_because_of_a_quarantine_says_so() {
     let all = format!("{explained:?} {:?}", rig.queue("q"));
     assert!(!all.contains("install its plugin"), "{all}");
     assert!(!explained.sentence.contains("k4711"));
+    for _ in 0..70 {
+        rig.advance(1_000);
+    }
+    let detail = rig.alarm("held-by-error").unwrap().detail;
+    assert!(detail.contains("its plugin is quarantined"), "{detail}");
 }
 
 #[test]
