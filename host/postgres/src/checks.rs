@@ -257,7 +257,7 @@ fn log(row: &Row) -> Found {
 
 fn tls(row: &Row, mode: Mode) -> Found {
     let cure = (!row.get::<_, bool>("is_local"))
-        .then_some("set the parameters sslmode=verify-full and sslrootcert=FILE in the --store URL");
+        .then_some("set sslmode=verify-full and sslrootcert=FILE in the --store URL's query");
     match row.get("ssl") {
         true if mode == Mode::VerifyFull => ("encrypted, to a verified server".to_owned(), None),
         true if mode == Mode::VerifyCa => (

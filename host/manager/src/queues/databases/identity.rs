@@ -152,29 +152,10 @@ fn check_restored(
     let attributes = shared.database_definitions.get(database);
     let (problem, fix) = match shared.store.state(NAMESPACE, &name) {
         Ok(Some((known, _))) if known == inbox.as_bytes() => {
-            // A row is written after its message's put, so a younger message still has its row.
-            let age = shared.now().since(key.put_time);
-            let current = attributes.as_ref().map_or(0, |it| it.inbox_retention);
-            let pools = shared.databases.pools.as_ref();
-            let pruned = pools.and_then(|pools| pools.pruned_through(database));
-            let is_retained = age < shortest_retention(shared, database, current)
-                && pruned.is_none_or(|through| through < key.put_time);
             if completed.contains(key) {
                 return None;
             }
-            if is_retained {
-                (
-                    "cannot show whether a request or another handler passed them on under new ids \
-                     (its inbox table is intact, and recognises those that it committed itself)",
-                    "Remove any messages that were passed on and committed, and run",
-                )
-            } else {
-                (
-                    "may have deleted its records of their commits (the messages are older than \
-                     its current or a previous inbox-retention)",
-                    "Remove the messages that were already handled, and run",
-                )
-            }
+            missing_row_advice(shared, database, key)
         }
         Ok(Some(_)) => (
             "now has a different inbox table",
@@ -223,6 +204,36 @@ fn check_restored(
          list them",
         key.queue
     ))
+}
+
+/// Returns the problem and the fix for a restored message that has no row in the original inbox
+/// table.
+fn missing_row_advice(
+    shared: &ManagerState,
+    database: &DatabaseName,
+    key: &InboxKey,
+) -> (&'static str, &'static str) {
+    let attributes = shared.database_definitions.get(database);
+    // A row is written after its message's put, so a younger message still has its row.
+    let age = shared.now().since(key.put_time);
+    let current = attributes.as_ref().map_or(0, |it| it.inbox_retention);
+    let pools = shared.databases.pools.as_ref();
+    let pruned = pools.and_then(|pools| pools.pruned_through(database));
+    let is_retained = age < shortest_retention(shared, database, current)
+        && pruned.is_none_or(|through| through < key.put_time);
+    if is_retained {
+        (
+            "cannot show whether a request or another handler passed them on under new ids \
+             (its inbox table is intact, and recognises those that it committed itself)",
+            "Remove any messages that were passed on and committed, and run",
+        )
+    } else {
+        (
+            "may have deleted its records of their commits (the messages are older than \
+             its current or a previous inbox-retention)",
+            "Remove the messages that were already handled, and run",
+        )
+    }
 }
 
 /// Returns the current [`Mismatch`] of each affected queue. First discards every mismatch whose

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use oncue_core::declared::{Arguments, DeathReason, Length};
 use oncue_core::definition::Delivery;
 use oncue_core::message::{Header, Message};
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 use oncue_store::{Select, Take};
 
@@ -157,15 +158,7 @@ impl ManagerState {
                 self.serve_consumers(&queue.name);
                 continue;
             }
-            let taken = self.store.take(&Take {
-                queue: queue.name.clone(),
-                owner,
-                select: Select::Next,
-                max: usize::try_from(excess).map_or(CLAIM_STEP, |it| it.min(CLAIM_STEP)),
-                fifo: queue.is_quorum() || queue.attributes.load().delivery == Delivery::Fifo,
-                skip_suspects: true,
-                now,
-            });
+            let taken = self.store.take(&head_of(queue, owner, excess, now));
             // After an error, the periodic check of all queues tries again.
             let Some(taken) = taken.ok().filter(|it| !it.is_empty()) else {
                 break;
@@ -212,5 +205,18 @@ impl ManagerState {
         });
         self.declared.add_to_backlog(discards);
         self.inbox.wake_loop();
+    }
+}
+
+/// Returns the request that takes up to `excess` messages from the head of a queue.
+fn head_of(queue: &QueueState, owner: OwnerId, excess: u64, now: Timestamp) -> Take {
+    Take {
+        queue: queue.name.clone(),
+        owner,
+        select: Select::Next,
+        max: usize::try_from(excess).map_or(CLAIM_STEP, |it| it.min(CLAIM_STEP)),
+        fifo: queue.is_quorum() || queue.attributes.load().delivery == Delivery::Fifo,
+        skip_suspects: true,
+        now,
     }
 }
