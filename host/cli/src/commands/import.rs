@@ -14,6 +14,7 @@ use oncue_terminal::render::time::number_of;
 use serde_json::{Value, json};
 
 use super::batch_limit::BatchLimit;
+use super::put::{is_uncertain, numbered};
 use super::{Context, done};
 use crate::args::dead_letters::ImportArgs;
 use crate::client::Request;
@@ -32,6 +33,10 @@ struct Importer<'a> {
     batch: Vec<(u64, Value)>,
     bytes: usize,
     totals: Imported,
+    /// The number of the last line that the host confirmed.
+    confirmed_line: u64,
+    /// The number of the last line in the latest request.
+    sent_line: u64,
     batch_limit: BatchLimit,
 }
 
@@ -41,6 +46,8 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         args,
         batch: Vec::new(),
         bytes: 0,
+        confirmed_line: 0,
+        sent_line: 0,
         totals: Imported::default(),
         batch_limit: BatchLimit::default(),
     };
@@ -62,6 +69,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
     }
     let said = format!("{} imported", number_of(imported, "dead letter"));
     if let Err(mut failure) = ended {
+        failure.faults = [importer.progress(&failure), failure.faults].concat();
         if imported > 0 {
             failure.faults.push(format!(
                 "{said} before the error; if you repeat the import, those messages are skipped"
@@ -138,6 +146,28 @@ fn parse(line: &[u8], number: u64) -> Result<Value, Failure> {
 }
 
 impl Importer<'_> {
+    /// Returns detail lines that report how far the import got before `failure`.
+    fn progress(&self, failure: &Failure) -> Vec<String> {
+        let (confirmed, sent) = (self.confirmed_line, self.sent_line);
+        let mut details = Vec::new();
+        if confirmed > 0 {
+            let range = numbered("line", 1, confirmed);
+            details.push(format!("imported or skipped: {range}"));
+        }
+        if sent > confirmed {
+            let range = numbered("line", confirmed + 1, sent);
+            if is_uncertain(failure) {
+                details.push(format!("uncertain: {range}"));
+            } else if confirmed > 0 {
+                details.push(format!("failed: {range}"));
+            }
+        }
+        if !details.is_empty() {
+            details.push(format!("not sent: any input after line {sent}"));
+        }
+        details
+    }
+
     fn read(&mut self) -> Result<(), Failure> {
         let (path, max_size) = (&self.args.file, self.args.max_size);
         let mut reader = open(path, max_size).map_err(|error| match error.kind() {
@@ -195,8 +225,10 @@ impl Importer<'_> {
             .when_unknown(
                 "the import may be incomplete; repeat the command, which skips imported messages",
             );
+        self.sent_line = lines.last().copied().unwrap_or(self.confirmed_line);
         let part = self.context.client.read::<Imported>(request);
         let part = part.map_err(|failure| by_lines(failure, lines))?;
+        self.confirmed_line = self.sent_line;
         let totals = &mut self.totals;
         totals.imported = totals.imported.saturating_add(part.imported);
         totals.present = totals.present.saturating_add(part.present);

@@ -4,6 +4,7 @@
 mod body;
 mod fields;
 mod lines;
+mod partial;
 
 use std::time::Instant;
 
@@ -19,6 +20,8 @@ pub(super) use self::body::read_body;
 use self::fields::Fields;
 pub(super) use self::fields::{fields_json, with_fields};
 use self::lines::{Lines, open_lines};
+use self::partial::Partial;
+pub(super) use self::partial::{is_uncertain, numbered};
 use super::Context;
 use super::batch_limit::BatchLimit;
 use crate::args::messages::PutArgs;
@@ -40,12 +43,13 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
         queue: args.queue.as_str(),
         fields,
         put: 0,
+        unconfirmed: 0,
         repeated: 0,
         batch_limit: BatchLimit::default(),
     };
     if args.lines {
         let result = putter.lines(args);
-        return putter.finish(result);
+        return putter.finish(result, None);
     }
     let body = read_body(&args.source)?;
     if looks_like_json_lines(&body) {
@@ -58,7 +62,7 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
         return putter.one(body);
     }
     let result = putter.copies(&body, args.count);
-    putter.finish(result)
+    putter.finish(result, Some(args.count))
 }
 
 /// Warns if `expiry` is zero, because the host accepts such a message and then expires it.
@@ -86,6 +90,8 @@ struct Putter<'a> {
     queue: &'a str,
     fields: Fields,
     put: u64,
+    /// The number of messages in the latest request, until the host confirms them.
+    unconfirmed: u64,
     /// The number of sent messages that were duplicates of an earlier put.
     repeated: u64,
     batch_limit: BatchLimit,
@@ -97,7 +103,7 @@ impl Putter<'_> {
     fn one(&mut self, body: Vec<u8>) -> Result<(), Failure> {
         let request = Request::post(&["queues", self.queue, "messages"])
             .body(body)
-            .when_unknown(self.fields.when_unknown(self.queue, 1));
+            .when_unknown(self.fields.when_unknown(self.queue));
         let answer = self.context.client.ask(self.fields.add_to(request))?;
         self.put += 1;
         if self.context.screen.is_json() {
@@ -132,8 +138,10 @@ impl Putter<'_> {
         let count = puts.len() as u64;
         let request = Request::post(&["units"])
             .json(&json!({ "puts": puts }))
-            .when_unknown(self.fields.when_unknown(self.queue, count));
+            .when_unknown("it is unknown whether the last batch was put");
+        self.unconfirmed = count;
         let answer = self.context.client.ask(request)?;
+        self.unconfirmed = 0;
         self.put += count;
         let answers = decode::<UnitAnswerJson>(&answer)?.puts;
         self.repeated += answers.iter().filter(|it| it.repeated).count() as u64;
@@ -163,8 +171,16 @@ impl Putter<'_> {
         Ok(())
     }
 
-    /// Prefixes `failure` with the number of messages that were put before it occurred.
-    fn after(&self, mut failure: Failure) -> Failure {
+    /// Adds to `failure` which messages were put before it occurred, and how to resume.
+    fn after(&self, mut failure: Failure, count: Option<u64>) -> Failure {
+        let partial = Partial {
+            stored: self.put,
+            unconfirmed: self.unconfirmed,
+            count,
+            has_key: self.fields.key().is_some(),
+        };
+        // These lines come first, because a long list of details is truncated.
+        failure.faults = [partial.details(&failure), failure.faults].concat();
         if self.put > 0 {
             let done = number_of(self.put, "message");
             failure.message = format!("after {done}: {}", failure.message);
@@ -207,8 +223,8 @@ impl Putter<'_> {
     }
 
     /// Reports how many messages were put, whether or not the command failed.
-    fn finish(&self, result: Result<(), Failure>) -> Result<(), Failure> {
-        result.map_err(|failure| self.after(failure))?;
+    fn finish(&self, result: Result<(), Failure>, count: Option<u64>) -> Result<(), Failure> {
+        result.map_err(|failure| self.after(failure, count))?;
         self.context.screen.end_progress();
         let (put, queue) = (summary(self.put, self.repeated), self.queue);
         self.context

@@ -4,7 +4,6 @@ use oncue_core::amqp::check_settable;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::fields::FieldArgs;
 use oncue_terminal::properties::add_property;
-use oncue_terminal::render::time::format_number;
 use serde_json::{Map, Value};
 
 use crate::client::{Request, decode_header, property_header};
@@ -142,34 +141,28 @@ impl Fields {
         request
     }
 
-    /// Returns the error text for a put of `count` messages whose outcome is unknown. Retrying is
-    /// safe with an idempotency key, and may create duplicates without one.
-    pub(super) fn when_unknown(&self, queue: &str, count: u64) -> String {
-        let (what, them) = match count {
-            1 => ("the message was".to_owned(), "it"),
-            count => (
-                format!("these {} messages were", format_number(count)),
-                "them",
-            ),
-        };
-        let key = self.0.iter().find(|(name, _)| name == IDEMPOTENCY_KEY);
-        let cure = match key {
-            Some((_, key)) => format!(
+    /// Returns the idempotency key, if one was given.
+    pub(super) fn key(&self) -> Option<&str> {
+        let field = self.0.iter().find(|(name, _)| name == IDEMPOTENCY_KEY);
+        field.map(|(_, key)| key.as_str())
+    }
+
+    /// Returns the error text for a single put whose outcome is unknown. Retrying is safe with an
+    /// idempotency key, and may create a duplicate without one.
+    pub(super) fn when_unknown(&self, queue: &str) -> String {
+        let note = "--idempotency-key makes a retry safe only if the first attempt had the key";
+        let hint = match self.key() {
+            Some(key) => format!(
                 "to retry safely, repeat the same command before the queue's idempotency-window \
-                 ends; until then, the idempotency key \"{key}\" keeps {them} from being put \
-                 twice"
+                 ends; until then, the idempotency key \"{key}\" keeps it from being put twice"
             ),
-            None if queue.contains('@') => {
+            None if queue.contains('@') => format!(
                 "a retry could create duplicates, so check the queue on the destination queue \
-                 manager before you retry; use --idempotency-key to make retries safe"
-                    .to_owned()
-            }
-            None => format!(
-                "see \"oncue browse {queue}\" before you put {them} again; use --idempotency-key \
-                 to make retries safe"
+                 manager before you retry; {note}"
             ),
+            None => format!("see \"oncue browse {queue}\" before you put it again; {note}"),
         };
-        format!("it is unknown whether {what} put; {cure}")
+        format!("it is unknown whether the message was put; {hint}")
     }
 }
 
@@ -212,19 +205,18 @@ mod tests {
 
     #[test]
     fn a_put_of_which_nothing_is_known_says_how_it_is_repeated() {
-        let check = |key: Option<&str>, count, parts: &[&str]| {
+        let check = |key: Option<&str>, parts: &[&str]| {
             let args = FieldArgs {
                 idempotency_key: key.map(str::to_owned),
                 ..FieldArgs::default()
             };
-            let text = Fields::new(&args).when_unknown("orders", count);
+            let text = Fields::new(&args).when_unknown("orders");
             for part in parts {
                 assert!(text.contains(part), "{text}");
             }
         };
         check(
             None,
-            1,
             &[
                 "the message was put",
                 "\"oncue browse orders\"",
@@ -233,13 +225,7 @@ mod tests {
         );
         check(
             Some("k"),
-            1,
             &["the message was put", "repeat the same command", "\"k\""],
-        );
-        check(
-            Some("k"),
-            500,
-            &["these 500 messages were put", "keeps them"],
         );
     }
 

@@ -1,0 +1,124 @@
+//! Explains how far a failed bulk put got, and how to resume it without creating duplicates.
+
+use oncue_core::code::Code;
+use oncue_terminal::exit::{Exit, Failure};
+
+/// Returns whether the host may have carried out a request that ended with `failure`.
+pub(in crate::commands) fn is_uncertain(failure: &Failure) -> bool {
+    failure.exit == Exit::Failed || failure.code == Some(Code::TimedOut)
+}
+
+/// Formats an inclusive range, such as "line 3" or "lines 3 to 5".
+pub(in crate::commands) fn numbered(noun: &str, first: u64, last: u64) -> String {
+    if first == last {
+        return format!("{noun} {first}");
+    }
+    format!("{noun}s {first} to {last}")
+}
+
+/// The progress of a bulk put at the time it failed.
+pub(super) struct Partial {
+    /// The number of messages that the host confirmed.
+    pub(super) stored: u64,
+    /// The number of messages in the request that failed, or 0 if no request failed.
+    pub(super) unconfirmed: u64,
+    /// The value of `--count`, or `None` with `--lines`.
+    pub(super) count: Option<u64>,
+    pub(super) has_key: bool,
+}
+
+impl Partial {
+    /// Returns the detail lines to print below `failure`.
+    pub(super) fn details(&self, failure: &Failure) -> Vec<String> {
+        let (stored, sent) = (self.stored, self.stored + self.unconfirmed);
+        let is_unknown = sent > stored && is_uncertain(failure);
+        let is_key_reused = failure.code == Some(Code::DuplicateKey);
+        let mut details = Vec::new();
+        if stored == 0 && !is_unknown && !is_key_reused {
+            return details;
+        }
+        if stored > 0 {
+            details.push(format!("stored: {}", numbered("message", 1, stored)));
+        }
+        if sent > stored {
+            let range = numbered("message", stored + 1, sent);
+            details.push(match is_unknown {
+                true => format!("uncertain: {range} (either all or none were stored)"),
+                false => format!("not stored by this attempt: {range}"),
+            });
+        }
+        match self.count {
+            Some(count) if sent >= count => {}
+            Some(count) => {
+                let range = numbered("message", sent + 1, count);
+                details.push(format!("not sent: {range}"));
+            }
+            None => details.push(format!(
+                "not sent: any input after message {sent} (empty lines are not counted)"
+            )),
+        }
+        if is_key_reused {
+            details.push(KEY_REUSED.to_owned());
+        } else if self.has_key {
+            details.push(REPEAT_WITH_KEY.to_owned());
+        } else {
+            let rest = self.resume_after(stored);
+            details.push(match is_unknown {
+                true => format!(
+                    "to resume, check whether the uncertain messages are on the queue or were \
+                     already handled; if so, {after_sent}; if not, {rest}",
+                    after_sent = self.resume_after(sent)
+                ),
+                false => format!("to resume, {rest}"),
+            });
+            details.push(REPEAT_WITHOUT_KEY.to_owned());
+        }
+        details
+    }
+
+    fn resume_after(&self, done: u64) -> String {
+        match self.count {
+            Some(count) if done >= count => "nothing remains to be put".to_owned(),
+            Some(count) => format!("use --count {}", count - done),
+            None => format!("put the input starting at non-empty line {}", done + 1),
+        }
+    }
+}
+
+const KEY_REUSED: &str = "warning: with a new key, every message that was already stored under \
+    this key is put again; use the new key only for the messages that are new or changed";
+
+const REPEAT_WITH_KEY: &str = "to resume, repeat the command with the same key and the whole input \
+    before the queue's idempotency-window ends; the stored messages are skipped, but a new key \
+    would duplicate them";
+
+const REPEAT_WITHOUT_KEY: &str = "repeating the whole command duplicates the stored messages; \
+    --idempotency-key prevents duplicates only if the first attempt also had the key";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_bulk_put_reports_its_ranges_and_how_to_resume() {
+        let check = |stored, count, has_key, code, part: &str| {
+            let partial = Partial {
+                stored,
+                unconfirmed: 2,
+                count,
+                has_key,
+            };
+            let text = partial.details(&Failure::coded(code, "failed")).join("\n");
+            assert!(text.contains(part), "{text}");
+        };
+        check(3, None, false, Code::QueueFull, "stored: messages 1 to 3");
+        check(3, None, false, Code::QueueFull, "non-empty line 4");
+        check(3, Some(9), false, Code::QueueFull, "sent: messages 6 to 9");
+        check(3, Some(9), false, Code::QueueFull, "--count 6");
+        let unknown = Code::CommitUnknown;
+        check(3, None, false, unknown, "uncertain: messages 4 to 5");
+        check(0, None, false, unknown, REPEAT_WITHOUT_KEY);
+        check(3, None, true, unknown, REPEAT_WITH_KEY);
+        check(0, None, true, Code::DuplicateKey, KEY_REUSED);
+    }
+}
