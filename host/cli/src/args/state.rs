@@ -74,7 +74,7 @@ pub(crate) struct SetArgs {
     /// The key to set.
     #[command(flatten)]
     pub(crate) change: ChangeArgs,
-    /// The new value
+    /// The new value, or - to read it from stdin
     #[arg(value_name = "VALUE", required_unless_present = "file")]
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: Option<String>,

@@ -1,6 +1,7 @@
 //! The `state` commands, which read and edit a plugin's key-value state.
 
 use std::io::{self, IsTerminal as _};
+use std::path::Path;
 
 use oncue_api_types::client::{StateEntry, StatePage};
 use oncue_core::quantity::format_millis;
@@ -94,8 +95,16 @@ fn show(context: &Context, args: &KeyArgs) -> Result<(), Failure> {
     })
 }
 
+/// Returns the file to read the value from. The value `-` means stdin, as in other commands.
+fn value_file<'a>(value: Option<&'a str>, file: Option<&'a Path>) -> Option<&'a Path> {
+    value
+        .filter(|text| *text == input::STDIN)
+        .map(Path::new)
+        .or(file)
+}
+
 fn set(context: &Context, args: &SetArgs) -> Result<(), Failure> {
-    let value = match &args.file {
+    let value = match value_file(args.value.as_deref(), args.file.as_deref()) {
         Some(file) => input::read(file, MAX_VALUE as u64)?,
         None => args.value.clone().unwrap_or_default().into_bytes(),
     };
@@ -119,4 +128,15 @@ fn set(context: &Context, args: &SetArgs) -> Result<(), Failure> {
     }
     let sentence = format!("{key} is set; its revision is {revision}");
     done(context, &answer, &sentence)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hyphen_as_the_value_means_stdin() {
+        assert_eq!(value_file(Some("-"), None), Some(Path::new(input::STDIN)));
+        assert_eq!(value_file(Some("-1"), None), None);
+    }
 }
