@@ -148,11 +148,19 @@ impl FilterArgs {
     }
 }
 
+/// Parses a message id, and suggests `--from` if the argument could be a queue name instead.
+fn selected_id(text: &str) -> Result<MessageId, String> {
+    message_id(text).map_err(|error| match queue_name(text) {
+        Ok(queue) => format!("{error}; to select the dead letters of a queue, use --from {queue}"),
+        Err(_) => error,
+    })
+}
+
 /// A selection of dead letters, by message id or by filter.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SelectionArgs {
     /// Select only the messages with these ids
-    #[arg(id = "ID", value_name = "ID", value_parser = message_id)]
+    #[arg(id = "ID", value_name = "ID", value_parser = selected_id)]
     pub(crate) id: Vec<MessageId>,
     /// The dead-letter or backout queue to search.
     #[command(flatten)]
@@ -251,4 +259,15 @@ pub(crate) struct DiscardArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_name_in_place_of_an_id_suggests_from() {
+        let error = selected_id("orders").expect_err("not an id");
+        assert!(error.contains("--from orders"), "{error}");
+    }
 }
