@@ -9,7 +9,7 @@ from componentize_py_types import Err
 from wit_world.imports import jobs, queues, types
 
 from ._failures import Reject, ask
-from ._values import from_json, milliseconds, number, optional, required, to_json
+from ._values import from_json, lifetime, milliseconds, number, optional, required, to_json
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 LATEST = (datetime.max.replace(tzinfo=UTC) - EPOCH) // timedelta(milliseconds=1)
@@ -146,7 +146,7 @@ def outgoing(
             for name, text in dict(properties or {}).items()
         ],
         delay=milliseconds(delay, "delay"),
-        expiry=milliseconds(expiry, "expiry"),
+        expiry=lifetime(expiry, "expiry"),
         idempotency_key=optional(idempotency_key, str, "idempotency_key"),
     )
     return types.Content_Bytes(body), options
@@ -178,6 +178,7 @@ def put(
 
     Raises:
         Refusal: The queue is full, unknown or not granted, or the body is too large.
+        ValueError: The expiry is negative.
     """
     content: types.Content
     if isinstance(value, str) and not options:

@@ -31,6 +31,13 @@ def milliseconds(time: timedelta | None, name: str) -> int | None:
     return max(0, -(required(time, timedelta, name) // timedelta(milliseconds=-1)))
 
 
+def lifetime(time: timedelta | None, name: str) -> int | None:
+    """Returns an expiry in milliseconds. Clamping a negative one to 0 would drop the data."""
+    if time is not None and required(time, timedelta, name) < timedelta(0):
+        raise ValueError(f"{name} must be 0 or more, not {time.total_seconds()} seconds")
+    return milliseconds(time, name)
+
+
 def _fields(value: Any) -> dict[str, Any]:
     if not dataclasses.is_dataclass(type(value)):
         raise TypeError(f"JSON cannot hold a {type(value).__name__}; convert it first")

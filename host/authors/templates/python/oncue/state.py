@@ -7,7 +7,7 @@ from wit_world.imports import state_expiry
 from wit_world.imports import wasi_keyvalue_store as store
 
 from ._failures import Retry, ask
-from ._values import from_json, milliseconds, required, to_json
+from ._values import from_json, lifetime, required, to_json
 
 __all__ = ["delete", "json", "set_json", "set_text", "text"]
 
@@ -23,7 +23,7 @@ def set_text(key: str, value: str, *, ttl: timedelta | None = None) -> None:
     """Stores a text. With `ttl`, the key expires after that time; without, it never does."""
     name, content = required(key, str, "key"), required(value, str, "value").encode()
     if ttl is not None:
-        ask(state_expiry.set_expiring, name, content, milliseconds(ttl, "ttl"))
+        ask(state_expiry.set_expiring, name, content, lifetime(ttl, "ttl"))
         return
     with ask(store.open, "default") as bucket:
         ask(bucket.set, name, content)
