@@ -61,6 +61,15 @@ fn stopped_retrying_and_idle_are_told_apart_everywhere() {
 }
 
 #[test]
+fn a_reset_after_an_operators_stop_mentions_a_second_reset() {
+    let (paris, berlin) = (Site::start("paris"), Site::start("berlin"));
+    paris.connect(&berlin);
+    paris.says("channel stop berlin", 0, "");
+    paris.wait_for_channel("berlin", "stopped");
+    paris.says("channel reset berlin --resend --yes", 0, "second reset");
+}
+
+#[test]
 fn after_a_restore_reset_shows_what_is_at_stake_and_acts_only_on_a_choice() {
     let (mut paris, berlin) = (Site::start("paris"), Site::start("berlin"));
     paris.connect(&berlin);
@@ -70,6 +79,7 @@ fn after_a_restore_reset_shows_what_is_at_stake_and_acts_only_on_a_choice() {
         4,
         "[channel-not-stopped]",
     );
+    paris.says("channel reset berlin", 4, "oncue channel ping berlin");
     paris.says("channel stop berlin", 0, "");
     paris.put("orders@berlin", b"sent after the backup");
     paris.says("backup saved", 0, "");

@@ -271,9 +271,10 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let view = fetch(context, name)?;
     if view.state != "stopped" {
         let message = format!(
-            "{channel_status}; only a stopped channel can be reset, so nothing was done. This \
-             channel normally needs no reset. To remove a batch that the receiver has not \
-             confirmed, run \"oncue channel stop\", then repeat the reset",
+            "{channel_status}; only a stopped channel can be reset, so nothing was done. If either \
+             queue manager was restored or repaired, first run \"oncue channel ping {name}\", \
+             which stops the channel if it needs a reset. To remove a batch that the receiver has \
+             not confirmed, run \"oncue channel stop\", then repeat the reset",
             channel_status = headline(&view)
         );
         return Err(Failure::coded(Code::ChannelNotStopped, message));
@@ -319,6 +320,12 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     if args.set_aside {
         let count = messages(decode::<ResetView>(&answer)?.set_aside);
         sentence += &format!("; {count} set aside, see \"oncue dlq list\"");
+    }
+    if view.cause.as_deref() == Some("operator") {
+        sentence += &format!(
+            ". If either queue manager was restored or repaired, the channel may stop again and \
+             need a second reset; check with \"oncue channel ping {name}\""
+        );
     }
     done(context, &answer, &sentence)
 }
