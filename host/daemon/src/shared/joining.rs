@@ -111,7 +111,8 @@ pub(super) async fn check_origin(
             "\"{copy}\" holds a copy of a different store from the one in {database}; check \
              --store and --data-dir. If the change is intended (for example, after a restore), \
              start the host once with --accept-loss. The host then joins that store with its \
-             tokens and plugins, and moves its old copy into \"{previous}\". You can salvage the \
+             tokens and plugins, and moves its old copy into \"{previous}\". Keep the old \
+             database, because the copy may be incomplete. You can salvage the copy's \
              messages with: {salvage}"
         )));
     }
@@ -163,7 +164,9 @@ pub(super) fn set_copy_aside(data: &Path) -> Result<(), Failure> {
     })?;
     tracing::warn!(
         "the loss was accepted (--accept-loss), and this host's copy of the store was moved aside; \
-         salvage its messages with: oncue backup rescue.backup --data-dir \"{previous}\""
+         keep the old database server and its data, because the copy may lack some or all of the \
+         lost commits. To salvage any messages that the copy has, run: \
+         oncue backup rescue.backup --data-dir \"{previous}\""
     );
     Ok(())
 }

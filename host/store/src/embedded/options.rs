@@ -156,9 +156,10 @@ pub enum OpenError {
     },
     /// The database of a shared store lacks commits that this host knows were acknowledged.
     #[error(
-        "the database lacks acknowledged commits that are in this host's copy of the store \
-         (\"{directory}\"): {what}; check --store (it may name the wrong database), and restart \
-         the database server that has those commits. To continue without those commits, start \
+        "the database lacks acknowledged commits: {what}; check --store (it may name the wrong \
+         database), and restart the database server that has those commits. Keep that server and \
+         its data, because this host's copy of the store (\"{directory}\") may lack the commits \
+         too. To continue without those commits, start \
          each host once with --accept-loss [store-corrupt]",
         directory = path.display()
     )]
