@@ -19,6 +19,8 @@ const CURRENT: &str = "current";
 pub(crate) enum Flaw {
     /// A required file is missing, damaged or outdated.
     Broken(PathBuf),
+    /// No manifest matches the number and checksum in `current`. Either file may be at fault.
+    Mismatch { manifest: PathBuf, current: PathBuf },
     /// The tree's folder contains an unrelated file, which would make opening it fail.
     Stray(PathBuf),
 }
@@ -38,7 +40,8 @@ pub(crate) fn check(tree: &Path) -> io::Result<Option<Flaw>> {
     };
     let manifest = manifest(tree, id);
     if checksum != xxh3_128(&unless_missing(fs::read(&manifest))?) {
-        return Ok(Some(Flaw::Broken(manifest)));
+        let current = tree.join(CURRENT);
+        return Ok(Some(Flaw::Mismatch { manifest, current }));
     }
     let is_known =
         |name: &str| name.parse::<u64>().is_ok() || name == ".DS_Store" || name.starts_with("._");

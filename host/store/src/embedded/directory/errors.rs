@@ -51,13 +51,23 @@ impl DataDir {
     /// file, which does not belong to the store, produces an error instead, because only an
     /// operator can decide what to do with it.
     pub(crate) fn describe(&self, flaw: Option<Flaw>) -> Result<Option<String>, OpenError> {
+        let relative = |file: &std::path::Path| {
+            let [file, store] =
+                [file, self.path.as_path()].map(|it| std::path::absolute(it).unwrap_or_default());
+            let file = file.strip_prefix(store).unwrap_or(&file);
+            file.display().to_string()
+        };
         match flaw {
             None => Ok(None),
             Some(Flaw::Stray(path)) => Err(OpenError::Stray { path }),
+            Some(Flaw::Mismatch { manifest, current }) => {
+                let (manifest, current) = (relative(&manifest), relative(&current));
+                Ok(Some(format!(
+                    "either \"{current}\" is damaged, or \"{manifest}\" is missing or damaged"
+                )))
+            }
             Some(Flaw::Broken(file)) => {
-                let [file, store] =
-                    [&file, &self.path].map(|it| std::path::absolute(it).unwrap_or_default());
-                let file = file.strip_prefix(store).unwrap_or(&file).display();
+                let file = relative(&file);
                 Ok(Some(format!("\"{file}\" is missing or damaged")))
             }
         }

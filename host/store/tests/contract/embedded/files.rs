@@ -125,6 +125,7 @@ fn a_missing_damaged_or_stray_file_is_named_and_the_refusal_changes_nothing() {
         ("meta/current", None),
         ("body/current", None),
         ("body/current", Some("")),
+        ("body/current", Some("a wrong number and checksum")),
         ("state/v0", Some("other")),
         ("state", None),
         ("body/tables/.nfs001", Some("")),
