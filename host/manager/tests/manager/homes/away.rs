@@ -212,3 +212,42 @@ fn a_queue_that_is_bound_under_both_of_its_names_gets_one_copy() {
     net.run(2);
     assert_eq!((net.at[A].depth("q"), net.at[A].depth("own")), (1, 1));
 }
+
+#[test]
+fn a_transmitted_put_gets_the_default_expiry_of_the_home() {
+    for (at_home, at_sender, expires) in [("never", "1h", false), ("1h", "never", true)] {
+        let mut net = Net::new();
+        net.at[A].define("q", &[("default-expiry", at_home)]);
+        net.at[B].define("q", &[("default-expiry", at_sender)]);
+        net.at[B].put("q", "default");
+        let own = PutOptions {
+            expiry: Some(7_200_000),
+            ..PutOptions::default()
+        };
+        net.at[B].put_with("q", "own", own);
+        net.finish();
+        let arrived = net.at[A].browse("q");
+        assert_eq!(arrived[0].message.header.expires.is_some(), expires);
+        assert!(arrived[1].message.header.expires.is_some());
+    }
+}
+
+#[test]
+fn a_group_is_in_transit_until_the_home_has_its_messages() {
+    let mut net = Net::new();
+    let options = PutOptions {
+        group: Some("g".to_owned()),
+        ..PutOptions::default()
+    };
+    net.at[B].put_with("q", "m", options);
+    let handle = net.at[B].handle.clone();
+    let in_transit = |group| {
+        handle
+            .homes()
+            .is_group_in_transit(&name("q"), group)
+            .unwrap()
+    };
+    assert!(in_transit("g") && !in_transit("h"));
+    net.finish();
+    assert!(!in_transit("g"));
+}
