@@ -262,7 +262,7 @@ pub(crate) enum Command {
     Test(oncue_authors::args::handler_tests::TestArgs),
     /// Turn a queue's trigger on or off
     Trigger(operations::TriggerArgs),
-    /// Stop new tasks and, except with --process, AMQP deliveries; HTTP gets continue
+    /// Stop new tasks and, except with --process, AMQP deliveries and channels; HTTP gets continue
     Pause(operations::PauseArgs),
     /// Resume a paused host, queue or process
     Resume(operations::PauseArgs),

@@ -96,8 +96,12 @@ fn describe_pause(args: &PauseArgs) -> &'static str {
     if args.process.is_some() {
         "is paused: running tasks finish, but new tasks wait; AMQP deliveries continue unless the \
          queue or the host is paused"
+    } else if args.queue.is_some() {
+        "is paused: running tasks finish, but new tasks and AMQP deliveries wait; if it is a \
+         transmission queue, its channel stops sending"
     } else {
-        "is paused: running tasks finish, but new tasks and AMQP deliveries wait"
+        "is paused: running tasks finish, but new tasks and AMQP deliveries wait, and channels \
+         stop sending"
     }
 }
 
@@ -185,6 +189,7 @@ mod tests {
             process: None,
         };
         assert!(describe_pause(&args).contains("AMQP deliveries wait"));
+        assert!(describe_pause(&args).contains("channels stop sending"));
         args.process = Some(crate::args::values::process_name("p").expect("a name"));
         assert!(describe_pause(&args).contains("AMQP deliveries continue"));
     }

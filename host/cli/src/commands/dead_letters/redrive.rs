@@ -74,8 +74,9 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
             .stayed
             .saturating_sub(result.held_back.unwrap_or_default()),
         "each message was skipped for one of these reasons. (1) The message is in flight to a \
-         client or task. (2) Its original queue was deleted or is being cleared. (3) Its \
-         dead-letter reason is not-permitted; redrive it with --reason not-permitted. (4) \
+         client or task. (2) Its original queue was never defined, was deleted or is being \
+         cleared. (3) Its dead-letter reason is not-permitted; redrive it with \
+         --reason not-permitted. (4) \
          Redriving the message could repeat a database transaction; to redrive it anyway, select \
          it by id. (5) Its original queue is at its x-max-length or x-max-length-bytes; drain that \
          queue and repeat the redrive. (6) Its handler sent a request, and its original queue is \
