@@ -59,10 +59,8 @@ pub fn resend_target<'a>(queue: &'a QueueName, message: &'a Message) -> &'a Queu
 
 /// Returns the put options of a resent copy. The original's expiry and delay are not inherited.
 fn edited(mut original: Header, mut options: PutOptions, unset: &[String]) -> PutOptions {
-    // The rest of an envelope is meaningless without its destination, and it holds the group.
-    if unset.iter().any(|name| name == envelope::TARGET) {
-        envelope::open(&mut original);
-    }
+    // The copy is routed afresh. Removing the original's envelope also restores its group.
+    envelope::open(&mut original);
     scope_to_original(&mut options, original.id);
     let priority = original.own_priority();
     let amqp = original.amqp.map(|it| resent(&it, &options, unset));

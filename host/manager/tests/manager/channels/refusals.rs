@@ -81,6 +81,12 @@ fn a_resent_copy_of_a_refused_message_keeps_its_group() {
     assert_eq!(copy.options.group.as_deref(), Some("g"));
     let origin = ("oncue-resent-from".to_owned(), letter.header.id.to_string());
     assert_eq!(copy.options.properties, [origin]);
+    let edit = Edit {
+        to: Some(name("orders@berlin")),
+        ..Edit::default()
+    };
+    let unedited = messages.copy_of(&name(DEAD), &letter, edit).unwrap();
+    assert_eq!(unedited.options.properties, copy.options.properties);
 }
 
 #[test]
