@@ -123,16 +123,12 @@ impl Session {
     /// the queue. Call this only after the request's body has arrived, because the queue may move
     /// while the body is being read.
     ///
-    /// Also returns `None` if the put must follow earlier messages of its `group` through the
-    /// transmission queue.
-    ///
     /// # Errors
     /// Returns `not-permitted` if the caller lacks the right. Returns `commit-unknown` if the put
     /// has no idempotency key and may already have been forwarded before a failover.
     pub async fn route_put(
         &self,
         queue: &QueueName,
-        group: Option<&str>,
         has_key: bool,
         repeatable: Option<Repeatable>,
     ) -> Result<Option<Home>> {
@@ -156,13 +152,6 @@ impl Session {
                  \"{home}\"; check the queue on that queue manager before you retry"
             );
             return Err(ApiError::new(Code::CommitUnknown, detail));
-        }
-        if let Some(group) = group.filter(|_| own.put && home.channel.is_ok()) {
-            let (queue, group) = (queue.clone(), group.to_owned());
-            let search = self.blocking(move |it| it.homes().is_group_in_transit(&queue, &group));
-            if search.await? {
-                return Ok(None);
-            }
         }
         // A put that is disabled here is refused here, unless it may be a retry.
         home.is_repeat_only = !own.put;

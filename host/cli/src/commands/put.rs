@@ -143,16 +143,7 @@ impl Putter<'_> {
         let answer = self.context.client.ask(request)?;
         self.unconfirmed = 0;
         self.put += count;
-        let unit = decode::<UnitAnswerJson>(&answer)?;
-        if self.put == count
-            && let Some(to) = unit.transmitted.first()
-        {
-            self.context.screen.say(&format!(
-                "the messages are sent to \"{to}\" by a channel and get new ids there; if that \
-                 queue stays full, they become dead letters there"
-            ));
-        }
-        let answers = unit.puts;
+        let answers = decode::<UnitAnswerJson>(&answer)?.puts;
         self.repeated += answers.iter().filter(|it| it.repeated).count() as u64;
         if self.context.screen.is_json() {
             self.context.screen.json(&answer)?;

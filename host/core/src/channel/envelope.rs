@@ -17,7 +17,6 @@ const KEY: &str = "oncue-transmit-key";
 const STRAY: &str = "oncue-transmit-stray";
 const RECORD: &str = "oncue-transmit-record";
 const TTL: &str = "oncue-transmit-ttl";
-const HOME_EXPIRY: &str = "oncue-transmit-home-expiry";
 
 /// The routing data that a message carries while it is on a transmission queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,8 +31,6 @@ pub struct Envelope {
     /// Whether the message is being forwarded because it was stored on the wrong queue manager. The
     /// sender held the message, but another manager is responsible for its queue.
     pub is_stray: bool,
-    /// Whether the default expiry of the queue's home applies. See [`use_home_expiry`].
-    pub uses_home_expiry: bool,
 }
 
 /// Adds routing properties (an envelope) to a put, so that a channel can deliver the message to the
@@ -63,16 +60,6 @@ pub fn defer_expiry(put: &mut Put) {
         let ttl = expires.since(header.put_time).to_string();
         header.properties.push((TTL.to_owned(), ttl));
     }
-}
-
-/// Marks a sealed put so that the queue's home applies its own default expiry. The sender's default
-/// moves into the envelope, as the fallback for a home that runs an earlier release.
-#[cold]
-pub fn use_home_expiry(put: &mut Put) {
-    defer_expiry(put);
-    put.header
-        .properties
-        .push((HOME_EXPIRY.to_owned(), String::new()));
 }
 
 /// Copies the put's idempotency key into the message's routing properties, so that the destination
@@ -133,13 +120,11 @@ pub fn open(header: &mut Header) -> Option<Envelope> {
         ttl: None,
         key: None,
         is_stray: false,
-        uses_home_expiry: false,
     };
     for (name, value) in parts {
         match name.as_str() {
             KEY => envelope.key = Some(value),
             TTL => envelope.ttl = value.parse().ok(),
-            HOME_EXPIRY => envelope.uses_home_expiry = true,
             STRAY => envelope.is_stray = true,
             GROUP => header.group = Some(value),
             DELAY => envelope.due = value.parse().ok().map(|delay| header.put_time.after(delay)),

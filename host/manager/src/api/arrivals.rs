@@ -96,10 +96,7 @@ impl<'a> Arrivals<'a> {
     ) -> Result<Option<MessageId>, ApiError> {
         for carried in &batch.messages {
             // The expiry sweep decides whether an expired dead letter is kept.
-            if carried.expiry == Some(0)
-                && carried.dead_letter.is_none()
-                && !carried.uses_home_expiry
-            {
+            if carried.expiry == Some(0) && carried.dead_letter.is_none() {
                 self.expired += 1;
                 continue;
             }
@@ -107,11 +104,7 @@ impl<'a> Arrivals<'a> {
             self.check_no_return(&carried.to)?;
             let (mut put, faults) = self.put_of(carried)?;
             self.mark_request(&mut put, carried.is_stray);
-            let relays_default = carried.uses_home_expiry && !self.apply_default_expiry(&mut put);
             match self.direct(&mut put, carried.is_stray, faults) {
-                Ok(()) if relays_default => {
-                    oncue_core::channel::envelope::use_home_expiry(&mut put)
-                }
                 Ok(()) => {}
                 Err(Obstacle::Repeat) => continue,
                 Err(Obstacle::Full { queue, why }) => {
@@ -130,22 +123,6 @@ impl<'a> Arrivals<'a> {
             self.puts.push(put);
         }
         Ok(None)
-    }
-
-    /// Gives a put the default expiry of its queue. Returns `false`, and leaves the put unchanged,
-    /// if this manager does not store the queue.
-    fn apply_default_expiry(&self, put: &mut Put) -> bool {
-        let route = self.shared.route(&put.queue).ok();
-        let Some(route) = route.filter(|it| it.remote().is_none()) else {
-            return false;
-        };
-        let (put_time, due) = (put.header.put_time, put.due);
-        put.header.expires = route.attributes.default_expiry.map(|lifetime| {
-            // The put can no longer be refused, so it must not expire before its delay ends.
-            let late = due.filter(|due| due.since(put_time) >= lifetime);
-            late.unwrap_or(put_time).after(lifetime)
-        });
-        true
     }
 
     /// Converts a message received from another queue manager to a local put. Also returns the

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, QueueAttributes};
 use oncue_core::home::{Move, MovePhase, Needs};
@@ -16,7 +15,7 @@ use oncue_core::unit_of_work::{Adopted, Past, Unit, UsedKey};
 
 use super::arrivals::Arrivals;
 use super::handle::Homes;
-use crate::contract::channel::{BATCH_BYTES, SenderRights};
+use crate::contract::channel::SenderRights;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::home::{
@@ -29,9 +28,6 @@ use crate::scheduler::homes::mover::call;
 /// The maximum time that a client's put is held back during the final switchover of a queue that is
 /// moving to another queue manager.
 pub const SWITCH_WAIT: Duration = Duration::from_secs(5);
-
-/// The maximum number of messages on a transmission queue that are searched for a group.
-const MAX_GROUP_SEARCH: usize = 500;
 
 impl Homes<'_> {
     /// Returns whether any queue has a `home` attribute, which names the queue manager that stores
@@ -96,29 +92,6 @@ impl Homes<'_> {
         });
         homes.retain(|home, _| self.shared.channels.get(home).is_none());
         homes
-    }
-
-    /// Returns whether a message of `group` may still be waiting for the channel to the home of
-    /// `queue`. A backlog that is too large to search counts as a match. Blocks while reading.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be read.
-    pub fn is_group_in_transit(self, queue: &QueueName, group: &str) -> Result<bool, ApiError> {
-        let home = self.elsewhere(queue);
-        let Some(channel) = home.and_then(|home| self.shared.channels.get(&home)) else {
-            return Ok(false);
-        };
-        let depth = self.shared.depth(&channel.queue);
-        let store = &self.shared.store;
-        let waiting = store.earliest(&channel.queue, MAX_GROUP_SEARCH, BATCH_BYTES)?;
-        if !waiting.is_empty() && depth > waiting.len() as u64 {
-            return Ok(true);
-        }
-        Ok(waiting.into_iter().any(|browsed| {
-            let mut header = browsed.message.header;
-            envelope::open(&mut header).is_some_and(|it| it.to.local() == *queue)
-                && header.group.as_deref() == Some(group)
-        }))
     }
 
     /// Translates a local queue name into the name that other managers use for that queue.

@@ -91,7 +91,6 @@ impl Handle {
             self.shared.check_no_switch(&request.queue)?;
             let mut route = self.route(&request.queue)?;
             route.extend_expiry_by_delay(&mut request.options);
-            let uses_home_expiry = route.uses_home_expiry(&request.options);
             let of_repeat = self.attributes_of_repeat(&request, &mut route)?;
             let attributes = of_repeat.as_deref().unwrap_or(&route.attributes);
             let size = request.body.len() as u64;
@@ -116,9 +115,6 @@ impl Handle {
             }
             amend(&mut put, &mut unit);
             route.address(&mut put);
-            if uses_home_expiry {
-                envelope::use_home_expiry(&mut put);
-            }
             unit.puts.push(put);
             queue_states.push(route.queue);
         }

@@ -180,9 +180,6 @@ pub struct Carried {
     /// that a queue manager, not a client, wrote the `x-death` header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub branches: Option<usize>,
-    /// Whether the default expiry of the queue's home replaces `expiry`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub uses_home_expiry: bool,
 }
 
 /// An idempotency key that is transferred when its queue moves to another manager.
@@ -224,11 +221,6 @@ impl Carried {
         header.restore_own_priority();
         header.properties.retain(|(name, _)| name != OWN_EXPIRY);
         let branches = has_history(&header).then(|| branch_count(&header));
-        let uses_home_expiry = envelope.uses_home_expiry && header.expires.is_none();
-        if uses_home_expiry {
-            // A home of an earlier release ignores the flag, and needs the sender's default.
-            header.expires = envelope.ttl.map(|ttl| header.put_time.after(ttl));
-        }
         Self {
             to: envelope.to.clone(),
             id: header.id,
@@ -249,8 +241,7 @@ impl Carried {
             is_stray: envelope.is_stray,
             dead_letter: None,
             amqp: header.amqp,
-            ttl: envelope.ttl.filter(|_| !uses_home_expiry),
-            uses_home_expiry,
+            ttl: envelope.ttl,
             branches,
         }
     }

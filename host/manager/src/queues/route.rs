@@ -58,12 +58,6 @@ impl Route {
         self.to.as_deref().filter(|to| to.is_remote())
     }
 
-    /// Returns whether the put sets no expiry and goes to a queue whose home is another manager.
-    #[inline]
-    pub(crate) fn uses_home_expiry(&self, options: &PutOptions) -> bool {
-        self.remote().is_some() && self.attributes.home.is_some() && options.expiry.is_none()
-    }
-
     /// Returns an idempotency key in its stored form. Keys for remote queues get the destination as
     /// a prefix, because several destinations share one transmission queue.
     pub(crate) fn key<'a>(&self, key: &'a str) -> Cow<'a, str> {
@@ -209,7 +203,6 @@ impl ManagerState {
 
     /// Routes a put to a queue whose `home` attribute names the manager that stores it. Even if
     /// that manager is remote, the local definition supplies the defaults and can disable puts.
-    /// The exception is the default expiry; see [`Route::uses_home_expiry`].
     #[cold]
     fn route_home(&self, own: Route) -> Result<Route, Box<ApiError>> {
         let home = own.attributes.home_elsewhere(&self.name);

@@ -231,7 +231,6 @@ impl Task {
             route.readdress_copy(publication);
         }
         route.extend_expiry_by_delay(&mut request.options);
-        let uses_home_expiry = route.uses_home_expiry(&request.options);
         let hop = match request.options.restarts_hops {
             true => 0,
             false => unit.hop.saturating_add(1),
@@ -251,9 +250,6 @@ impl Task {
             put.due = None;
         } else {
             route.address(&mut put);
-            if uses_home_expiry {
-                oncue_core::channel::envelope::use_home_expiry(&mut put);
-            }
         }
         Ok((put, sending))
     }

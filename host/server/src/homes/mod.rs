@@ -146,12 +146,7 @@ pub(crate) async fn put(
         || parts.headers.contains_key("idempotency-key")
         || parts.headers.contains_key("ce-id");
     let repeatable = parts.extensions.get::<Repeatable>().copied();
-    let group = parts.headers.get("oncue-group");
-    let group = group.and_then(|value| text::decode(value.as_bytes()).ok());
-    let Some(home) = session
-        .route_put(queue, group.as_deref(), has_key, repeatable)
-        .await?
-    else {
+    let Some(home) = session.route_put(queue, has_key, repeatable).await? else {
         return Ok(None);
     };
     let mut forward = Forward::new(app.options.peers.as_ref(), &home, parts);

@@ -86,11 +86,7 @@ impl Messages<'_> {
         repeatable: Option<Repeatable>,
     ) -> Result<PutAnswer> {
         let has_key = put.options.idempotency_key.is_some();
-        let group = put.options.group.as_deref();
-        let Some(home) = self
-            .route_put(&put.queue, group, has_key, repeatable)
-            .await?
-        else {
+        let Some(home) = self.route_put(&put.queue, has_key, repeatable).await? else {
             return self
                 .put_here(vec![put], repeatable)
                 .await?

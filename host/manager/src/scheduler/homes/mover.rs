@@ -239,7 +239,6 @@ impl Mover {
             due,
             key: None,
             is_stray: false,
-            uses_home_expiry: false,
         };
         Ok(Moved {
             put_by: message.header.put_by.take(),
