@@ -143,7 +143,19 @@ impl Putter<'_> {
         let answer = self.context.client.ask(request)?;
         self.unconfirmed = 0;
         self.put += count;
-        let answers = decode::<UnitAnswerJson>(&answer)?.puts;
+        let unit = decode::<UnitAnswerJson>(&answer)?;
+        if self.put == count
+            && !self.queue.contains('@')
+            && let Some(to) = unit.transmitted.first()
+        {
+            self.context.screen.say(&format!(
+                "warning: --lines and --count send the messages to \"{to}\" through a channel. \
+                 They get this manager's defaults, including default-expiry, and new ids on \
+                 arrival. A single put can overtake them, even within a group, and they become \
+                 dead letters if the queue stays full. To avoid this, connect to the queue's home"
+            ));
+        }
+        let answers = unit.puts;
         self.repeated += answers.iter().filter(|it| it.repeated).count() as u64;
         if self.context.screen.is_json() {
             self.context.screen.json(&answer)?;
