@@ -52,11 +52,17 @@ pub(crate) enum Refusal {
     MalformedSavepoint,
     #[error(
         "the statement is refused, because an earlier nested transaction used SET LOCAL, \
-         set_config(..., true) or ON COMMIT DROP, whose effect lasts until the message commits. \
-         Move the statement into that nested transaction, or use SET, set_config(..., false) or \
-         DROP TABLE instead"
+         set_config(..., true), SET CONSTRAINTS or ON COMMIT DROP, whose effect lasts until the \
+         message commits. Move the statement into that nested transaction, or use SET, \
+         set_config(..., false) or DROP TABLE instead"
     )]
     AfterLocalSetting,
+    #[error(
+        "the statement is refused, because it could miss the effects of the deferred trigger \
+         \"{0}\", which runs only when the message commits. Move the statement into the earlier \
+         nested transaction, after SET CONSTRAINTS ALL IMMEDIATE, or into another message"
+    )]
+    AfterDeferredTrigger(String),
     #[error(
         "the statement is refused, because a stored function created the temporary table \"{0}\" \
          with ON COMMIT, which takes effect only when the message commits. Drop the table before \

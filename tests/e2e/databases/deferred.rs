@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::scene::{QUEUE, REPORTS, Scene, define, succeed};
+use super::scene::{QUEUE, REPORTS, Scene, define, errors, succeed};
 use crate::wait::until;
 
 /// A table whose rows are statements that a deferred trigger runs.
@@ -146,4 +146,20 @@ fn explain_names_the_privilege_that_a_batch_lacks() {
     });
     scene.server.psql("GRANT SELECT ON pg_trigger TO PUBLIC");
     scene.host.wait_for_depth(REPORTS, 2);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn no_statement_follows_a_nested_commit_that_leaves_triggers_or_their_timing_behind() {
+    let scene = Scene::start("", &[]);
+    scene.server.psql(LATER);
+    let note = later("INSERT INTO notes VALUES (1)");
+    for first in [note.as_str(), "SET CONSTRAINTS ALL IMMEDIATE"] {
+        for (end, wanted) in [("@commit", "refused"), ("@rollback", "ok")] {
+            let steps = json!(["@begin", first, end, "@begin", "SELECT 1", "@rollback"]);
+            let report = scene.run(steps);
+            assert_eq!(errors(&report), ["ok", "ok", "ok", "ok", wanted, "ok"]);
+        }
+    }
+    assert_eq!(scene.notes(), "1");
 }

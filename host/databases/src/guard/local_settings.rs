@@ -9,22 +9,27 @@ use super::tokens::{Token, Tokens};
 const SET_CONFIG: &str = "set_config";
 
 /// Returns whether a statement has `SET LOCAL`, or a call of `set_config` that may be local. A
-/// table with `ON COMMIT DROP` counts too, because it has the same lifetime.
+/// table with `ON COMMIT DROP` and `SET CONSTRAINTS` count too, because they last just as long.
 pub(crate) fn makes_local_setting(text: &str) -> bool {
     if acts_on_commit(text, "DROP") {
         return true;
     }
     let mut tokens = Tokens::new(text).skip_while(|token| *token == Token::Semicolon);
     match tokens.next() {
-        Some(first) if first.is("SET") => tokens.next().is_some_and(|it| it.is("LOCAL")),
+        Some(first) if first.is("SET") => tokens.next().is_some_and(is_local_scope),
         Some(first) if first.is("DO") => {
             // Without their quotes, the body and the statements that it executes are read as SQL.
             let code = text.replace(['$', '\''], " ");
             let mut pairs = Tokens::new(&code).zip(Tokens::new(&code).skip(1));
-            pairs.any(|(a, b)| a.is("SET") && b.is("LOCAL")) || calls_set_config(&code)
+            pairs.any(|(a, b)| a.is("SET") && is_local_scope(b)) || calls_set_config(&code)
         }
         _ => calls_set_config(text),
     }
+}
+
+/// Returns whether the token after `SET` limits the statement's effect to the transaction.
+fn is_local_scope(token: Token<'_>) -> bool {
+    token.is("LOCAL") || token.is("CONSTRAINTS")
 }
 
 /// Returns whether the SQL in `text` may call `set_config` to change a setting for the current
@@ -72,6 +77,9 @@ mod tests {
                 "do $$begin perform set_config('b', 'c', false); end$$",
                 false,
             ),
+            ("set constraints all immediate", true),
+            ("do $$begin set constraints a deferred; end$$", true),
+            ("update t set constraints = 1", false),
             ("set search_path = local", false),
             ("select set_config('a.b', f(')', true), FALSE), (1)", false),
             ("select 'set_config(a, b, true)', set_config", false),

@@ -45,9 +45,9 @@ impl OpenTransaction {
         }
         if self.session.needs_table_check
             && self.session.has_statements
-            && let Some(table) = self.stale_table().await?
+            && let Some(refusal) = self.unfinished_commit().await?
         {
-            return Err(refused(&Refusal::AfterTemporaryTable(table)));
+            return Err(refused(&refusal));
         }
         self.session.needs_table_check = false;
         self.session.has_statements = true;
@@ -68,14 +68,18 @@ impl OpenTransaction {
         Ok(())
     }
 
-    /// Returns the name of a temporary table that has outlasted its nested transaction.
-    async fn stale_table(&mut self) -> Result<Option<String>, Failure> {
+    /// Returns a refusal if a real commit would have done more than the nested one did, by dropping
+    /// or emptying a temporary table or by running a deferred trigger.
+    async fn unfinished_commit(&mut self) -> Result<Option<Refusal>, Failure> {
         let has_own_objects = parameter(self.session.has_own_objects);
         let connection = self.for_call()?;
         let earlier = connection.queued();
-        connection.query(STALE_TABLE, &[has_own_objects], 0)?;
-        let reply = self.exchange(earlier, NAME_BYTES).await?;
-        Ok(text(reply.results.last(), 0)?)
+        let query = format!("SELECT ({STALE_TABLE}), ({DEFERRED_TRIGGER})");
+        connection.query(&query, &[has_own_objects], 0)?;
+        let reply = self.exchange(earlier, 2 * NAME_BYTES).await?;
+        let table = text(reply.results.last(), 0)?.map(Refusal::AfterTemporaryTable);
+        let trigger = text(reply.results.last(), 1)?.map(Refusal::AfterDeferredTrigger);
+        Ok(table.or(trigger))
     }
 
     /// Returns the name of a trigger that may be waiting to run at the commit.
