@@ -11,7 +11,14 @@ from ._errors import ProgrammingError
 
 Parameters = Sequence[Any] | Mapping[str, Any]
 PLACEHOLDER = re.compile(r"%(?:\(([^)]*)\))?(.?)", re.DOTALL)
-OPERATOR = re.compile(r"\s*[-<=>@&|#?!]+\s*")
+# A parameter or a quoted literal supplies no type to the other operand, unless it has a cast.
+UNTYPED = r"(?:%(?:\([^)]*\))?s|'[^']*')"
+OPERATOR = (
+    r"\s*(?:[-<=>@&|#?!]+(?:\s*(?:all|any|some))?|is\s+(?:not\s+)?distinct\s+from"
+    rf"|(?:not\s+)?(?:in|between(?:\s+symmetric)?(?:\s*{UNTYPED}\s*and)?))[\s(]*"
+)
+UNTYPED_BEFORE = re.compile(rf"(?i){UNTYPED}{OPERATOR}$")
+UNTYPED_AFTER = re.compile(rf"(?i){OPERATOR}{UNTYPED}(?![\s)]*::)")
 # The text before and after a parameter that gets its type from another operand or from a cast.
 TYPED_BEFORE = re.compile(r"(?i)(?:[-<=>@&|#?]|\b(?:all|and|any|between|cast|from|in|some))$")
 TYPED_AFTER = re.compile(r"(?i)\s*(?:[<=>@&|!:]|(?:between|in|is|not)\b)")
@@ -58,15 +65,10 @@ def _list_type(value: object, found: re.Match[str]) -> str | None:
         return None
     start, end = found.span()
     before, after = found.string[max(start - WINDOW, 0) : start], found.string[end : end + WINDOW]
-    # Another parameter is not an operand that supplies a type, unless it has a cast.
-    previous = PLACEHOLDER.match(before, before.rfind("%"))
-    if previous and OPERATOR.fullmatch(before, previous.end()):
-        before = ""
-    if (operator := OPERATOR.match(after)) and (other := PLACEHOLDER.match(after, operator.end())):
-        after = after[other.end() :] if after.startswith("::", other.end()) else ""
-    if TYPED_BEFORE.search(before.rstrip("( \t\r\n")[-len(" between") :]):
+    has_left_operand = TYPED_BEFORE.search(before.rstrip("( \t\r\n")[-len(" between") :])
+    if has_left_operand and not UNTYPED_BEFORE.search(before):
         return None
-    if TYPED_AFTER.match(after):
+    if TYPED_AFTER.match(after) and not UNTYPED_AFTER.match(after):
         return None
     types = {_type_of(item) for item in value if item is not None}
     widest_first = ("numeric", "int8", "int4", "bool", "bytea", "date", "interval", "time", "uuid")
