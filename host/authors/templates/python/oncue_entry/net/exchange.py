@@ -70,14 +70,20 @@ def _error(request: Request, code: object) -> OSError:
     return ConnectionError(text)
 
 
-def _host_name(authority: str) -> str:
-    return (urlsplit(f"//{authority}").hostname or "").rstrip(".")
+def _is_same_server(host: str, request: Request) -> bool:
+    """Returns whether a Host header has the URL's host name, and either its port or no port."""
+    given, actual = urlsplit(f"//{host}"), urlsplit(f"//{request.authority}")
+    names = {(it.hostname or "").rstrip(".") for it in (given, actual)}
+    port = actual.port or (443 if request.scheme == "https" else 80)
+    return len(names) == 1 and given.port in (None, port)
 
 
 def _outgoing(request: Request) -> wasi.OutgoingRequest:
+    if "#" in request.target:
+        raise ConnectError('the request path would be cut off at "#"; write that character as %23')
     given = list(request.headers)
     for host in (value.decode("latin-1") for name, value in given if name.lower() == "host"):
-        if _host_name(host) != _host_name(request.authority):
+        if not _is_same_server(host, request):
             raise ConnectError(
                 f"the Host header is {host}, but a handler can send only the URL's host, "
                 f"{request.authority}; remove the header or change the URL"
