@@ -151,7 +151,10 @@ impl FilterArgs {
 /// Parses a message id, and suggests `--from` if the argument could be a queue name instead.
 fn selected_id(text: &str) -> Result<MessageId, String> {
     message_id(text).map_err(|error| match queue_name(text) {
-        Ok(queue) => format!("{error}; to select the dead letters of a queue, use --from {queue}"),
+        Ok(queue) => format!(
+            "{error}; use --from {queue} for the messages that failed on that queue, or --queue \
+             {queue} if it is the backout or dead-letter queue that holds them"
+        ),
         Err(_) => error,
     })
 }

@@ -61,6 +61,7 @@ impl Partial {
             details.push(KEY_REUSED.to_owned());
         } else if self.has_key {
             details.push(REPEAT_WITH_KEY.to_owned());
+            details.push(WINDOW_ENDED.to_owned());
         } else {
             let rest = self.resume_after(stored);
             details.push(match is_unknown {
@@ -91,6 +92,9 @@ const KEY_REUSED: &str = "warning: with a new key, every message that was alread
 const REPEAT_WITH_KEY: &str = "to resume, repeat the command with the same key and the whole input \
     before the queue's idempotency-window ends; the stored messages are skipped, but a new key \
     would duplicate them";
+
+const WINDOW_ENDED: &str = "if that window has ended or is 0s, keys prevent no duplicates; put \
+    only the messages that were not stored";
 
 const REPEAT_WITHOUT_KEY: &str = "repeating the whole command duplicates the stored messages; \
     --idempotency-key prevents duplicates only if the first attempt also had the key";
