@@ -30,28 +30,59 @@ impl InboxUsers {
 ///
 /// The database transaction that saved the put has already committed, so the put must not be
 /// refused. It becomes a dead letter if its queue is gone or has puts disabled, or if its
-/// idempotency key was used for a different message.
-pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Put, StoreError> {
+/// idempotency key was used for a different message or can no longer be checked. Returns `None`
+/// for a late put that is known to be a duplicate.
+pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Option<Put>, StoreError> {
     let known = match &put.key {
         Some(key) => shared
             .store
             .key(&put.queue, &key.key, put.header.put_time)?,
         None => None,
     };
+    let is_known = known.is_some();
     let (first, is_persistent) = (known.and_then(|it| it.body_digest), put.header.persistent);
     let is_reused = (put.key.as_ref()).is_some_and(|it| it.conflicts_with(first, is_persistent));
     let problem = match shared.queue_state(&put.queue) {
-        _ if put.dead_letter.is_some() => return Ok(put),
+        _ if put.dead_letter.is_some() => return Ok(Some(put)),
         None => "its queue is no longer defined",
         Some(queue) if !queue.attributes.load().put => "put is disabled for its queue",
         Some(_) if is_reused => {
             "its idempotency key was already used for another message with a different body or \
              persistence"
         }
-        Some(_) => return Ok(put),
+        Some(queue) if queue.attributes.load().idempotency_window > 0 && is_late(shared, &put) => {
+            // A duplicate is dropped here, because its key could expire before the store checks it.
+            return Ok((!is_known).then(|| possible_duplicate(shared, put)));
+        }
+        Some(_) => return Ok(Some(put)),
     };
     let reason = DeadLetterReason::Undeliverable;
-    Ok(dead_letter(shared, put, reason, problem))
+    Ok(Some(dead_letter(shared, put, reason, problem)))
+}
+
+/// Returns whether the store may have forgotten another put with the same idempotency key.
+///
+/// Only the first half of the window is trusted, because an overlapping task may have used the key
+/// earlier, in which case the stored key expires before this put's key.
+fn is_late(shared: &ManagerState, put: &Put) -> bool {
+    let put_time = put.header.put_time;
+    let window = put.key.as_ref().map_or(0, |it| it.until.since(put_time));
+    window > 0 && shared.now().since(put_time).saturating_mul(2) >= window
+}
+
+/// Turns a put whose idempotency key can no longer be checked into an `in-doubt` dead letter.
+fn possible_duplicate(shared: &ManagerState, mut put: Put) -> Put {
+    let key = put.key.take().map(|it| it.key).unwrap_or_default();
+    let detail = format!(
+        "a handler put this message in a committed transaction, but the message was recovered too \
+         late to check its idempotency key {key:?} within the queue's idempotency-window. If a \
+         message with that key was already delivered or redriven, discard this message; otherwise \
+         redrive it by its id"
+    );
+    let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
+    put.dead_letter = Some(shared.restored_record(queue, detail));
+    put.due = None;
+    put
 }
 
 /// Prepares a put that was recovered from the handler's database, like [`accepted`], but allows for
@@ -110,7 +141,7 @@ pub(super) fn reapplied(
         put.header.id = new;
     }
     let Some(problem) = problem else {
-        return accepted(shared, put).map(Some);
+        return accepted(shared, put);
     };
     let mut put = dead_letter(shared, put, DeadLetterReason::InDoubt, &problem);
     if let Some(record) = &mut put.dead_letter {

@@ -247,7 +247,7 @@ fn settlement(
                 }
                 for put in effects.puts {
                     unit.puts.extend(match is_own {
-                        true => Some(accepted(shared, put.into())?),
+                        true => accepted(shared, put.into())?,
                         false => reapplied(shared, put.into(), inbox_users)?,
                     });
                 }

@@ -11,7 +11,7 @@ use oncue_core::unit_of_work::StateWrite;
 use crate::contract::database::InboxKey;
 use crate::queues::ManagerState;
 use crate::queues::databases::effects::{Cipher, Effects};
-use crate::queues::databases::intent::{Doubt, record_name};
+use crate::queues::databases::intent::{self, Doubt, record_name};
 
 const NAMESPACE: &str = "oncue/inbox";
 
@@ -57,12 +57,17 @@ impl SharedPuts {
         };
         let message = doubt.intent.key.message;
         let has_puts = row.message == message;
-        // The committing task wrote an intent for the shared row too, which recovers the puts.
         let is_own = doubt
             .records
             .contains(&record_name(&effects.token, message));
+        // The committing task's intent for the shared row recovers the puts. A backup that was
+        // taken during the call may lack that intent.
+        let record = record_name(&effects.token, row.message);
+        let pending = shared.store.state(intent::NAMESPACE, &record);
+        let is_pending = pending.map_err(|it| it.to_string())?.is_some();
+        let is_left_to_row = is_own && !has_puts && is_pending;
         let applied = shared.store.state(NAMESPACE, &marker(&row).key);
-        if applied.map_err(|it| it.to_string())?.is_some() || (is_own && !has_puts) {
+        if applied.map_err(|it| it.to_string())?.is_some() || is_left_to_row {
             effects.puts.clear();
             return Ok(Loaded::Ready);
         }

@@ -3,16 +3,19 @@
 use std::sync::Arc;
 
 use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::outcome::CallEnd;
 use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, StateWrite, Unit};
 use oncue_manager::api::DeadLetterFilter;
-use oncue_manager::contract::database::simulated::ROWS_KEPT_FOR;
+use oncue_manager::contract::database::simulated::{CommitFault, ROWS_KEPT_FOR};
 use oncue_manager::contract::plugin::PluginState;
 use oncue_manager::contract::port::PutOptions;
+use oncue_manager::queues::databases::intent;
 use oncue_store::Store;
 use oncue_store::memory::MemoryStore;
+use pollster::block_on;
 
-use super::{Bank, DEAD, GRANTS, LEDGER};
-use crate::values::{name, update};
+use super::{Bank, DEAD, GRANTS, LEDGER, query};
+use crate::values::{name, request, update};
 
 /// Books the payment `a`, and returns a restored bank that has it unhandled and has no handler yet.
 fn restored(expiry: Option<u64>) -> Bank {
@@ -79,6 +82,71 @@ fn any_restored_messages_of_one_call_bring_back_its_puts_once() {
             bank.assert_booked(&["a"]);
             assert_eq!((bank.rig.depth("in"), bank.rig.depth(DEAD)), (0, 0));
         }
+    }
+}
+
+#[test]
+fn a_backup_with_only_one_intent_of_a_call_brings_back_its_puts() {
+    for missing in 0..2 {
+        let mut old = Bank::with_side(&[], 1);
+        old.put(&["a;get"]);
+        old.database.fail_commit(CommitFault::Unanswered);
+        let old = old.crash_in_task();
+        let intents = old.store.state_keys(intent::NAMESPACE, None, 10).unwrap();
+        let deletion = StateWrite {
+            namespace: intent::NAMESPACE.to_owned(),
+            key: intents[missing].clone(),
+            value: None,
+        };
+        let unit = Unit {
+            writes: vec![deletion],
+            ..Unit::default()
+        };
+        old.store.commit(unit).wait().unwrap();
+        old.database.set_down(false);
+        let memory = Arc::new(old.rig.memory.restarted(false));
+        let (config, clock) = (super::config(&old.database), Arc::clone(&old.rig.clock));
+        let mut bank = Bank::over(config, old.database.clone(), memory, clock);
+        bank.pass(2);
+        bank.assert_booked(&["a"]);
+    }
+}
+
+#[test]
+fn a_put_that_is_recovered_too_late_to_check_its_key_becomes_a_dead_letter() {
+    for (window, depths) in [
+        ("10s", (0, 1)),
+        ("30s", (0, 1)),
+        ("10m", (1, 0)),
+        ("0s", (1, 0)),
+    ] {
+        let mut old = Bank::new();
+        old.rig.define("out", &[("idempotency-window", window)]);
+        old.rig.trigger_plugin("teller", GRANTS, &[("in", &[])]);
+        old.put(&["a"]);
+        let header = old.rig.browse("in")[0].message.header.clone();
+        let task = old.rig.next_task();
+        old.rig.got(&task);
+        block_on(query(&task, "insert a")).unwrap().unwrap();
+        let options = PutOptions {
+            idempotency_key: Some("key".to_owned()),
+            ..PutOptions::default()
+        };
+        task.put(request("out", "a", options)).unwrap();
+        old.rig.end(&task, CallEnd::Ok);
+        old.rig.advance(20_000);
+
+        let mut bank = empty_successor(&old, |_| true);
+        bank.define(LEDGER);
+        bank.serve(&[], &[]);
+        bank.rig.define("in", &[("trigger", "first")]);
+        bank.put_back(header);
+        bank.pass(2);
+        assert_eq!((bank.rig.depth("out"), bank.rig.depth(DEAD)), depths);
+        if depths.1 > 0 {
+            assert_eq!(bank.dead_letter().0, "in-doubt");
+        }
+        bank.assert_at_rest();
     }
 }
 
