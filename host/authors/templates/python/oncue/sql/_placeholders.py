@@ -8,6 +8,7 @@ from typing import Any
 from uuid import UUID
 
 from ._errors import ProgrammingError
+from ._values import Json
 
 Parameters = Sequence[Any] | Mapping[str, Any]
 PLACEHOLDER = re.compile(r"%(?:\(([^)]*)\))?(.?)", re.DOTALL)
@@ -22,7 +23,8 @@ UNTYPED_AFTER = re.compile(rf"(?i){OPERATOR}{UNTYPED}(?![\s)]*::)")
 # The text before and after a parameter that gets its type from another operand or from a cast.
 TYPED_BEFORE = re.compile(r"(?i)(?:[-<=>@&|#?]|\b(?:all|and|any|between|cast|from|in|some))$")
 TYPED_AFTER = re.compile(r"(?i)\s*(?:[<=>@&|!:]|(?:between|in|is|not)\b)")
-# The number of characters on each side of a list parameter that are searched for such text.
+PLAIN_INSERT = re.compile(r"(?i)\s*insert\s+into\s+[^\s(]+\s*(?:\([^()]*\)\s*)?values\b")
+# The number of characters on each side of a parameter that are searched for such text.
 WINDOW = 1024
 
 
@@ -58,17 +60,28 @@ def _type_of(value: object) -> str | None:
     return None
 
 
-def _list_type(value: object, found: re.Match[str]) -> str | None:
-    """Returns the SQL type of a list that PostgreSQL might otherwise read as text. A list next to a
-    column stays untyped, because operators like @> need the column's exact type on both sides."""
-    if not isinstance(value, (list, tuple)):
-        return None
+def _has_typed_operand(found: re.Match[str]) -> bool:
+    """Returns whether a placeholder gets its type from another operand or from a cast."""
     start, end = found.span()
     before, after = found.string[max(start - WINDOW, 0) : start], found.string[end : end + WINDOW]
     has_left_operand = TYPED_BEFORE.search(before.rstrip("( \t\r\n")[-len(" between") :])
     if has_left_operand and not UNTYPED_BEFORE.search(before):
+        return True
+    return bool(TYPED_AFTER.match(after) and not UNTYPED_AFTER.match(after))
+
+
+def _json_type(value: object, found: re.Match[str]) -> str | None:
+    """Returns the SQL type of a document that PostgreSQL might otherwise read as text. A document
+    that is inserted directly stays untyped, because a json column keeps the order of its keys."""
+    if not isinstance(value, (dict, Json)) or _has_typed_operand(found):
         return None
-    if TYPED_AFTER.match(after) and not UNTYPED_AFTER.match(after):
+    return None if PLAIN_INSERT.match(found.string) else "jsonb"
+
+
+def _list_type(value: object, found: re.Match[str]) -> str | None:
+    """Returns the SQL type of a list that PostgreSQL might otherwise read as text. A list next to a
+    column stays untyped, because operators like @> need the column's exact type on both sides."""
+    if not isinstance(value, (list, tuple)) or _has_typed_operand(found):
         return None
     types = {_type_of(item) for item in value if item is not None}
     widest_first = ("numeric", "int8", "int4", "bool", "bytea", "date", "interval", "time", "uuid")
@@ -94,7 +107,8 @@ def number(statement: str, parameters: Parameters) -> tuple[str, list[Any]]:
             raise ProgrammingError("use %s with a sequence, and %(name)s with a dictionary")
         key: Any = len(numbers) if name is None else name
         placeholder = f"${numbers.setdefault(key, len(numbers) + 1)}"
-        sql_type = _type_of(values.get(key)) or _list_type(values.get(key), found)
+        value = values.get(key)
+        sql_type = _type_of(value) or _list_type(value, found) or _json_type(value, found)
         return f"({placeholder}::{sql_type})" if sql_type else placeholder
 
     numbered = PLACEHOLDER.sub(replace, statement)
