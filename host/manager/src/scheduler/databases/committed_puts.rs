@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use oncue_core::definition::Usage;
 use oncue_core::message::{Body, DeadLetter, DeadLetterReason, Sequence};
 use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::quantity::format_duration;
 use oncue_core::unit_of_work::Put;
 use oncue_store::StoreError;
 use oncue_store::embedded::SEQUENCE_BITS;
@@ -70,8 +71,19 @@ fn is_late(shared: &ManagerState, put: &Put) -> bool {
     window > 0 && shared.now().since(put_time).saturating_mul(2) >= window
 }
 
+fn is_delayed(shared: &ManagerState, put: &Put) -> bool {
+    put.due.is_some_and(|due| due > shared.now())
+}
+
 /// Turns a put whose idempotency key can no longer be checked into an `in-doubt` dead letter.
+/// A grouped or delayed put is only logged, because a dead letter would lose its order or delay.
 fn possible_duplicate(shared: &ManagerState, mut put: Put) -> Put {
+    if put.header.group.is_some() || is_delayed(shared, &put) {
+        tracing::warn!(queue = %put.queue, message_id = %put.header.id,
+            "a handler's put was recovered too late to check its idempotency key; it may be a \
+             duplicate");
+        return put;
+    }
     let key = put.key.take().map(|it| it.key).unwrap_or_default();
     let detail = format!(
         "a handler put this message in a committed transaction, but the message was recovered too \
@@ -118,7 +130,9 @@ pub(super) fn reapplied(
         .as_ref()
         .is_some_and(|it| it.usage == Usage::Transmission);
     let has_inbox = process.is_some_and(|it| inbox_users.0.contains(it));
-    let is_passed_on = is_remote || (!has_inbox && (process.is_some() || forwards));
+    let is_relayed = !has_inbox && (process.is_some() || forwards);
+    // A message that is not due yet has reached no handler. It waits like any restored message.
+    let is_passed_on = is_remote || (is_relayed && !is_delayed(shared, &put));
     let problem = if !is_from_copy || put.dead_letter.is_some() {
         None
     } else if is_passed_on {
@@ -168,10 +182,23 @@ fn dead_letter(
     reason: DeadLetterReason,
     problem: &str,
 ) -> Put {
-    let detail = format!(
+    let mut detail = format!(
         "a handler put this message in a committed transaction, but the message could not be \
          added to its queue, because {problem}"
     );
+    if let Some(due) = put.due.filter(|_| is_delayed(shared, &put)) {
+        detail.push_str(&format!(
+            ". Its delay had {} left when it became a dead letter; a redrive delivers it at once, \
+             so wait until the delay has passed",
+            format_duration(due.since(shared.now()))
+        ));
+    }
+    if let Some(key) = &put.key {
+        detail.push_str(&format!(
+            ". A redrive neither checks nor records its idempotency key {:?}",
+            key.key
+        ));
+    }
     let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
     put.dead_letter = Some(DeadLetter::of_channel(reason, queue, detail, shared.now()));
     (put.key, put.due) = (None, None);

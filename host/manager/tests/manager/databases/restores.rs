@@ -114,11 +114,13 @@ fn a_backup_with_only_one_intent_of_a_call_brings_back_its_puts() {
 
 #[test]
 fn a_put_that_is_recovered_too_late_to_check_its_key_becomes_a_dead_letter() {
-    for (window, depths) in [
-        ("10s", (0, 1)),
-        ("30s", (0, 1)),
-        ("10m", (1, 0)),
-        ("0s", (1, 0)),
+    for (window, group, delay, depths) in [
+        ("10s", None, None, (0, 1)),
+        ("30s", None, None, (0, 1)),
+        ("10m", None, None, (1, 0)),
+        ("0s", None, None, (1, 0)),
+        ("10s", Some("g"), None, (1, 0)),
+        ("10s", None, Some(3_600_000), (1, 0)),
     ] {
         let mut old = Bank::new();
         old.rig.define("out", &[("idempotency-window", window)]);
@@ -130,6 +132,8 @@ fn a_put_that_is_recovered_too_late_to_check_its_key_becomes_a_dead_letter() {
         block_on(query(&task, "insert a")).unwrap().unwrap();
         let options = PutOptions {
             idempotency_key: Some("key".to_owned()),
+            group: group.map(str::to_owned),
+            delay,
             ..PutOptions::default()
         };
         task.put(request("out", "a", options)).unwrap();
