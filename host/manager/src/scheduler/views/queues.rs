@@ -167,6 +167,15 @@ fn queue_warnings(catalog: &Catalog, entry: &QueueEntry, unserved: Option<String
     let mut warnings: Vec<String> = unserved.into_iter().chain(cron).chain(control).collect();
     warnings.extend(output_warning(catalog, entry));
     warnings.extend(backout_warning(catalog, entry));
+    if schedule.is_some()
+        && let Some(home) = entry.attributes.home_elsewhere(&catalog.shared.name)
+    {
+        warnings.push(format!(
+            "the schedule of queue \"{}\" does not run at this manager; make sure that it is also \
+             set at the queue's home, \"{home}\"",
+            entry.name
+        ));
+    }
     if entry.attributes.idempotency_window == 0 {
         warnings.push(format!(
             "queue \"{}\" ignores idempotency keys because its idempotency-window is 0s, so a \

@@ -212,3 +212,13 @@ fn a_queue_that_is_bound_under_both_of_its_names_gets_one_copy() {
     net.run(2);
     assert_eq!((net.at[A].depth("q"), net.at[A].depth("own")), (1, 1));
 }
+
+#[test]
+fn a_schedule_gets_a_warning_only_away_from_the_home() {
+    let mut net = Net::new();
+    net.define("q", &[("schedule", "* * * * *")]);
+    for (manager, is_warned) in [(A, false), (B, true)] {
+        let warnings = net.at[manager].queue("q").warnings.concat();
+        assert_eq!(warnings.contains("does not run"), is_warned, "{warnings}");
+    }
+}
