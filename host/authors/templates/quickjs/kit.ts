@@ -313,6 +313,7 @@ export interface GetOptions {
  */
 export function get(queue?: string, options: GetOptions = {}): Message | undefined {
   if (typeof options !== "object") throw new TypeError("the options of a get must be an object");
+  if ("queue" in options) throw new TypeError("pass the queue as the first argument of get");
   const got = ask(() => queues.get({ ...options, queue }));
   return got.tag === "message" ? new Message(got.val) : undefined;
 }
