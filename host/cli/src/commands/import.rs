@@ -19,6 +19,9 @@ use super::{Context, done};
 use crate::args::dead_letters::ImportArgs;
 use crate::client::Request;
 
+const NEW_IDS: &str = "imported messages have new ids, so after a redrive a handler sends its \
+    requests again, even those that it sent for the original";
+
 /// The maximum number of dead letters per request.
 const BATCH_LINES: usize = 250;
 
@@ -85,6 +88,9 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
     }
     let queue = &args.holder.queue;
     done(context, &json, &format!("queue \"{queue}\": {said}"))?;
+    if imported > 0 {
+        context.screen.say(NEW_IDS);
+    }
     for (skipped, why) in [
         (
             present,
