@@ -85,3 +85,23 @@ fn a_script_of_mq_is_brought_over() {
     let (code, out, _) = with_input(&host, &["mqsc"], "DELETE QLOCAL(ORDERS.IN) PURGE\n");
     assert_eq!(code, 0, "{out}");
 }
+
+#[test]
+fn a_scope_or_filter_that_cannot_be_applied_is_refused() {
+    let home = Dirs::new();
+    let host = home.start();
+    let folder = tempfile::tempdir().unwrap();
+    let script = folder.path().join("script.mqsc");
+    for (command, wanted) in [
+        ("DEFINE QLOCAL(A) CMDSCOPE(' ')", 0),
+        ("DELETE QLOCAL(A) CMDSCOPE(QM2) PURGE", 4),
+        ("DISPLAY QLOCAL(A*) WHERE(CURDEPHT GT 0)", 4),
+        ("DISPLAY QLOCAL(A*) WHERE(CURDEPTH GT 0)", 0),
+        ("DISPLAY QUEUE(A*) TYPE(QREMOTE)", 4),
+        ("DISPLAY QLOCAL(A)", 0),
+    ] {
+        std::fs::write(&script, command).unwrap();
+        let (code, out, errors) = oncue(&host, &["mqsc", "-f", script.to_str().unwrap()]);
+        assert_eq!(code, wanted, "{command}: {out}{errors}");
+    }
+}

@@ -37,6 +37,9 @@ impl Shown {
 pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Failure> {
     let what = what(command.object);
     let views = context.client.list(what.path(), &[], None)?;
+    if let Some(why) = unsupported_selection(command, &views)? {
+        return Ok(Report::refused(why));
+    }
     let is_generic = command.name.ends_with('*');
     let wanted: Vec<&str> = command
         .parameters
@@ -95,6 +98,31 @@ pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Fa
         objects,
         ..Report::default()
     })
+}
+
+/// Returns the reason why the command's `TYPE` or `WHERE` cannot be applied to `views`, if any.
+fn unsupported_selection(command: &MqscCommand, views: &Value) -> Result<Option<String>, Failure> {
+    let mut types = command.parameters.iter().filter(|it| it.keyword == "TYPE");
+    if matches!(command.object, Object::Queue | Object::QueueStatus)
+        && let Some(other) = types.find(|it| !matches!(it.text(), "" | "ALL" | "QLOCAL" | "QUEUE"))
+    {
+        let other = other.shown();
+        return Ok(Some(format!("{other} is not supported; omit TYPE")));
+    }
+    let Some(Filter { keyword, .. }) = &command.filter else {
+        return Ok(None);
+    };
+    let mut is_unknown = false;
+    for view in items(views) {
+        let attributes = everything(command.object, view)?;
+        if attributes.iter().any(|it| it.keyword == *keyword) {
+            return Ok(None);
+        }
+        is_unknown = true;
+    }
+    Ok(is_unknown.then(|| {
+        format!("WHERE cannot filter by {keyword}; DISPLAY with ALL lists the attributes")
+    }))
 }
 
 /// Merges the first two `DISPLAY` attributes (object name and type), so that they print on one

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_api_types::client::QueueView;
+use oncue_api_types::client::StatusView;
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelPatch, DatabasePatch, Fault, ProcessPatch, QueuePatch};
 use oncue_core::names::RESERVED_PREFIX;
@@ -135,14 +136,14 @@ impl<'a> Executor<'a> {
     /// Fails only if the host is unreachable or the command's outcome is unknown. All other errors
     /// are recorded in the report.
     pub(super) fn run(&mut self, command: &MqscCommand) -> Result<Report, Failure> {
-        let done = match command.verb {
+        let done = self.check_scope(command).and_then(|()| match command.verb {
             Verb::Display => display::run(self.context, command),
             Verb::Define | Verb::Alter => self.define(command),
             Verb::Delete => self.delete(command),
             Verb::Start | Verb::Stop | Verb::Ping => {
                 channels::operate(self.context, command, self.dry_run)
             }
-        };
+        });
         match done {
             Err(failure) if failure.exit == Exit::Unreachable => Err(failure),
             Err(failure) if failure.code == Some(Code::CommitUnknown) => Err(failure),
@@ -161,6 +162,24 @@ impl<'a> Executor<'a> {
             }
             done => done,
         }
+    }
+
+    /// Fails if `CMDSCOPE` addresses the command to another queue manager.
+    fn check_scope(&self, command: &MqscCommand) -> Result<(), Failure> {
+        let scope = (command.parameters.iter()).find(|it| it.keyword == "CMDSCOPE");
+        let scope = scope.map_or("", |it| it.text().trim());
+        if matches!(scope, "" | "*") {
+            return Ok(());
+        }
+        let status: StatusView = self.context.client.read(Request::get(&["status"]))?;
+        if status.name.eq_ignore_ascii_case(scope) {
+            return Ok(());
+        }
+        let message = format!(
+            "CMDSCOPE names another queue manager, \"{scope}\"; run the command there, or remove \
+             CMDSCOPE to run it here"
+        );
+        Err(Failure::new(Exit::Refused, message))
     }
 
     fn define(&mut self, command: &MqscCommand) -> Result<Report, Failure> {
