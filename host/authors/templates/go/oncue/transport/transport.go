@@ -133,7 +133,8 @@ func prepare(request *http.Request, length int) (uint32, error) {
 func timeouts(request *http.Request) uint32 {
 	options := newOptions()
 	if deadline, ok := request.Context().Deadline(); ok {
-		left := int64(max(time.Until(deadline), 1))
+		// The context must expire first, so that the caller gets its error instead of the host's.
+		left := int64(max(time.Until(deadline.Add(time.Second)), 1))
 		setConnectTimeout(options, true, left)
 		setFirstByteTimeout(options, true, left)
 		setBetweenBytesTimeout(options, true, left)
