@@ -106,6 +106,17 @@ impl Connection {
         Ok(self.wire.queue(statement, parameters, Some(max_rows))?)
     }
 
+    /// Queues a statement like [`Self::query`], and also requests the types of its parameters.
+    pub(crate) fn query_with_types(
+        &mut self,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+        rows: i32,
+    ) -> Result<(), Fault> {
+        self.queued += 1;
+        Ok(self.wire.queue_with_types(statement, parameters, rows)?)
+    }
+
     /// Queues a request for the types of a statement's parameters. The statement does not run.
     pub(crate) fn describe(&mut self, statement: &str) -> Result<(), Fault> {
         self.queued += 1;

@@ -78,6 +78,26 @@ impl Wire {
         parameters: &[Parameter<'_>],
         rows: Option<i32>,
     ) -> io::Result<()> {
+        self.bind(statement, parameters)?;
+        if rows.is_some() {
+            frontend::describe(b'P', "", &mut self.output)?;
+        }
+        frontend::execute("", rows.unwrap_or(0), &mut self.output)
+    }
+
+    /// Adds a statement like [`Self::queue`], and also requests the types of its parameters.
+    pub(crate) fn queue_with_types(
+        &mut self,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+        rows: i32,
+    ) -> io::Result<()> {
+        self.bind(statement, parameters)?;
+        frontend::describe(b'S', "", &mut self.output)?;
+        frontend::execute("", rows, &mut self.output)
+    }
+
+    fn bind(&mut self, statement: &str, parameters: &[Parameter<'_>]) -> io::Result<()> {
         let is_binary = |parameter: &Parameter<'_>| matches!(parameter, Parameter::Bytea(_));
         // Declaring no more types than needed lets the server report a wrong number of parameters.
         let declared = parameters
@@ -101,11 +121,7 @@ impl Wire {
                 "the host could not send a statement, because its \
                 parameters are too many or too large for the PostgreSQL protocol",
             )
-        })?;
-        if rows.is_some() {
-            frontend::describe(b'P', "", &mut self.output)?;
-        }
-        frontend::execute("", rows.unwrap_or(0), &mut self.output)
+        })
     }
 
     /// Queues a request for the types that the server infers for a statement's parameters.

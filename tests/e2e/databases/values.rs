@@ -30,6 +30,7 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
     every_type_makes_the_round_trip(&scene);
     other_types_arrive_as_text(&scene);
     bytes_take_the_expected_type(&scene);
+    only_strings_are_read_as_text(&scene);
     results_and_errors_are_described(&scene);
 
     // A batch passes its inbox rows as arrays.
@@ -128,6 +129,53 @@ fn bytes_take_the_expected_type(scene: &Scene) {
         let report = scene.run(json!(["@begin", step, "SELECT 1", "@rollback", "SELECT 1"]));
         assert_eq!(errors(&report), ["ok", "refused", "25P02", "ok", "ok"]);
     }
+}
+
+fn only_strings_are_read_as_text(scene: &Scene) {
+    let step = |sql: &str, value: &Value| json!({ "sql": sql, "parameters": [value] });
+    for (condition, value, cast) in [
+        ("$1 > '500'", json!("integer:1000"), "$1::integer"),
+        ("$1 = '1.5'", json!("numeric:1.50"), "$1::numeric"),
+        ("$1 > '2026-1-9'", json!("date:2026-01-10"), "$1::date"),
+        (
+            "'[7]'::jsonb ->> $1 = '7'",
+            json!("integer:0"),
+            "$1::integer",
+        ),
+        (
+            "'007' = ANY($1)",
+            json!([null, "integer:7"]),
+            "$1::integer[]",
+        ),
+        (
+            "'[\"a\"]'::jsonb - $1 = '[]'",
+            json!(["text:a"]),
+            "$1::text[]",
+        ),
+    ] {
+        let sql = format!("SELECT {condition}");
+        let report = scene.try_step(step(&sql, &value));
+        assert_eq!(report["error"], "42804", "{sql}");
+        let message = report["message"].as_str().unwrap();
+        assert!(message.contains(cast), "{message}");
+        let report = scene.try_step(step(&sql.replace("$1", cast), &value));
+        assert_eq!(report["rows"], json!([["boolean:true"]]), "{sql}");
+    }
+    for value in [json!("text:1000"), json!(null), json!([])] {
+        let report = scene.try_step(step("SELECT $1::text", &value));
+        assert!(report["error"].is_null(), "{report}");
+    }
+    let path = json!(["text:items", "integer:0"]);
+    let report = scene.try_step(step("SELECT '{\"items\":[7]}'::jsonb #>> $1", &path));
+    assert_eq!(report["rows"], json!([["text:7"]]), "{report}");
+    // The statement has run when the host detects the mismatch, so its changes must be undone.
+    let sql = "INSERT INTO notes SELECT 9 WHERE $1 <= '500'";
+    let insert = step(sql, &json!("integer:1000"));
+    let report = scene.run(json!(["@begin", insert, "SELECT 1", "@rollback"]));
+    assert_eq!(errors(&report), ["ok", "42804", "25P02", "ok"]);
+    let ignored = scene.attempt(json!([insert]));
+    ignored.expect_err("an ignored error");
+    assert_eq!(scene.notes(), "");
 }
 
 fn results_and_errors_are_described(scene: &Scene) {

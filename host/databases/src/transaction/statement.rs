@@ -1,6 +1,7 @@
 //! Runs a handler's statements within the database's limits.
 
 mod bytes;
+mod inference;
 mod locks;
 mod session;
 
@@ -176,17 +177,26 @@ impl OpenTransaction {
         let attributes = self.lease.pool.attributes.clone();
         let max_bytes = usize::try_from(attributes.max_bytes).unwrap_or(usize::MAX);
         self.check_size(statement, parameters, max_bytes)?;
-        let parameters = self.encode_parameters(statement, parameters).await?;
+        let encoded = self.encode_parameters(statement, parameters).await?;
         let connection = self.for_call()?;
         let earlier = connection.queued();
         let stop_after = i32::try_from(attributes.max_rows).map_or(0, |it| it.saturating_add(1));
-        connection.query(statement, &parameters, stop_after)?;
+        if inference::needs_check(parameters) {
+            connection.query_with_types(statement, &encoded, stop_after)?;
+        } else {
+            connection.query(statement, &encoded, stop_after)?;
+        }
         let is_checked = may_return_rows(statement);
         if is_checked {
             connection.query(FLOAT_DIGITS, &[], 0)?;
         }
         let host_bytes = if is_checked { FLOAT_DIGITS_BYTES } else { 0 };
         let mut reply = self.exchange(earlier, host_bytes).await?;
+        if let Some(error) = inference::find_mismatch(parameters, &reply.parameter_types) {
+            self.abort_on_server().await?;
+            self.aborted_by = Some(error.to_string());
+            return Err(error.into());
+        }
         if is_checked && rounds_floats(reply.results.pop().as_ref())? {
             self.abort_on_server().await?;
             return Err(self.refuse_result(Violation::Format));

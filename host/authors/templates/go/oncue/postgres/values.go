@@ -13,11 +13,8 @@ import (
 	"unicode/utf8"
 )
 
-// Parameters whose text the host must not treat as plain text.
-type (
-	jsonText        string
-	timestamptzText string
-)
+// timestamptzText is a parameter whose text the host must not treat as plain text.
+type timestamptzText string
 
 // timeText is a date or a timestamp from a result, with the layout that parses it.
 type timeText struct{ layout, text string }
@@ -71,7 +68,8 @@ func scalarParameter(value any) (any, error) {
 		if bytes.ContainsRune(raw, '\\') {
 			return []byte(raw), nil
 		}
-		return jsonText(raw), nil
+		// As in pgx, a text column accepts the document too.
+		return string(raw), nil
 	}
 	// database/sql would send the nanoseconds, which PostgreSQL reads as an interval in seconds.
 	if duration, isDuration := value.(time.Duration); isDuration {

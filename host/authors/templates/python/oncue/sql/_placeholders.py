@@ -67,9 +67,9 @@ def _type_at(position: Position, usual_type: str) -> str | None:
         # Operators like @> need the column's exact type on both sides.
         return None if position is Position.COMPARED else usual_type
     # A json column keeps the order of its keys, and PostgreSQL converts json for a jsonb column.
-    if position is Position.ASSIGNED:
+    if position in (Position.ASSIGNED, Position.CAST):
         return usual_type.replace("jsonb", "json")
-    return None if position is Position.CAST else usual_type
+    return usual_type
 
 
 def number(statement: str, parameters: Parameters) -> tuple[str, list[Any]]:
