@@ -1,7 +1,7 @@
 /**
  * PostgreSQL with the API of the package pg: `import { query } from "pg"`. Libraries that import
  * or accept pg, such as Kysely and Drizzle, get this module. All statements run in the transaction
- * that commits with the message, in which BEGIN starts a nested transaction.
+ * that commits with the message, in which a client's BEGIN starts a nested transaction.
  */
 
 import * as host from "oncue:sql/postgres@0.1.0";
@@ -9,7 +9,7 @@ import * as parsers from "pg-types";
 import { fromJson } from "../json.ts";
 import { Session } from "./session.ts";
 import { changesOf, mayUseTables, type Settings } from "./settings.ts";
-import { commandOf, controlOf } from "./statement.ts";
+import { commandOf, type Control, controlOf, isTransactionCommand } from "./statement.ts";
 import { parameter, textOf } from "./values.ts";
 
 /** Converts the text of a field, given the id of its type. */
@@ -76,7 +76,7 @@ export class DatabaseError extends Error {
   readonly column?: string;
   readonly constraint?: string;
 
-  constructor({ sqlstate, message, ...details }: host.ServerError) {
+  constructor({ sqlstate, message, ...details }: Pick<host.ServerError, "sqlstate" | "message">) {
     super(message);
     this.code = sqlstate;
     for (const [name, value] of Object.entries(details))
@@ -191,6 +191,8 @@ abstract class Queryable {
     if (typeof config.text !== "string") throw new TypeError("the statement must be a string");
     const command = commandOf(config.text);
     const control = controlOf(command, config.text);
+    const refusal = isTransactionCommand(command) && this.#refusalOf(command, control);
+    if (refusal) throw Object.assign(refusal, { stack: origin.stack });
     if (control) {
       this.#session.control(control, origin);
       return { command: control.toUpperCase(), rowCount: 0, rows: [], fields: [] };
@@ -201,6 +203,20 @@ abstract class Queryable {
     const found = host.query(database, config.text, parameters);
     for (const change of changes) settings.record(change);
     return { command, ...convert(found, config) };
+  }
+
+  /** Returns an error if a transaction command could lead to a rollback of another task's work. */
+  #refusalOf(command: string, control: Control | undefined): Error | undefined {
+    if (this instanceof Pool) {
+      return new Error(
+        `${command} is refused by pool.query and the shared query function, because a rollback ` +
+          "would also undo the statements of other tasks; get a client with pool.connect(), and " +
+          "send BEGIN and the whole transaction through that client",
+      );
+    }
+    if (control || this.#session.isInTransaction) return undefined;
+    const message = `${command} can only be used in a transaction; send BEGIN on this client first`;
+    return new DatabaseError({ sqlstate: "25P01", message });
   }
 
   /** Rolls back an open transaction, as closing a connection does. */
@@ -253,7 +269,7 @@ export class Pool extends Queryable {
 
 const shared = new Pool();
 
-/** Runs one statement on the default database. */
+/** Runs one statement on the default database. For a transaction, use a client. */
 export const query = <Row = QueryResultRow>(
   statement: string | QueryConfig,
   values?: readonly unknown[],

@@ -1,7 +1,8 @@
 // Lets several clients share the one transaction that the host has for each database.
 //
 // A client's transaction is a savepoint in the host's. Rolling it back would also undo what other
-// clients did meanwhile, so they wait until it has ended.
+// clients did meanwhile, so they wait until it has ended. For the same reason, pg.ts allows no
+// savepoint outside a transaction, and no transaction on a pool's session, which tasks share.
 
 import { unfinished } from "oncue:kit/loop";
 import * as host from "oncue:sql/postgres@0.1.0";

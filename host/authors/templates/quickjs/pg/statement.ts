@@ -29,13 +29,14 @@ function endOfComment(text: string, start: number): number {
 }
 
 /** Yields the tokens of a statement without comments. Unquoted words are in upper case. */
-export function* tokens(text: string): Generator<string> {
+export function* tokens(text: string, keepsSemicolons = false): Generator<string> {
   for (let at = 0; ; ) {
     TOKEN.lastIndex = at;
     const token = TOKEN.exec(text)?.[0];
     if (token === undefined) return;
     at = token === "/*" ? endOfComment(text, TOKEN.lastIndex) : TOKEN.lastIndex;
-    if (!/^(--|\/\*|;)/.test(token)) yield /['"$]$/.test(token) ? token : token.toUpperCase();
+    if (token === ";" ? !keepsSemicolons : /^(--|\/\*)/.test(token)) continue;
+    yield /['"$]$/.test(token) ? token : token.toUpperCase();
   }
 }
 
@@ -62,12 +63,20 @@ export function commandOf(text: string): string {
 const MODES = "( ISOLATION LEVEL READ COMMITTED| READ WRITE| ,)*";
 const BEGIN = new RegExp(`^(BEGIN( WORK| TRANSACTION)?|START TRANSACTION)${MODES}$`);
 
+/** Returns whether a command begins or ends a transaction, or uses a savepoint. */
+export const isTransactionCommand = (command: string): boolean =>
+  CONTROL.test(command) || command === "SAVEPOINT" || command === "RELEASE";
+
 export type Control = "begin" | "commit" | "rollback";
 
 /** Returns the call that stands for a statement which begins or ends a transaction. */
 export function controlOf(command: string, text: string): Control | undefined {
   if (!CONTROL.test(command)) return undefined;
-  const words = [...tokens(text)].join(" ");
+  const all = [...tokens(text, true)];
+  if (all.filter((it, at) => it !== ";" && (all[at - 1] ?? ";") === ";").length > 1) {
+    throw new Error("the SQL text contains several statements; send one statement in each call");
+  }
+  const words = all.filter((it) => it !== ";").join(" ");
   if (BEGIN.test(words)) return "begin";
   if (/^(COMMIT|END)( WORK| TRANSACTION)?$/.test(words)) return "commit";
   if (/^(ROLLBACK|ABORT)( WORK| TRANSACTION)?$/.test(words)) return "rollback";

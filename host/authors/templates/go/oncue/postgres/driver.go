@@ -17,6 +17,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 )
 
@@ -64,6 +65,10 @@ func (c *conn) mayShare(database string) bool {
 // The connections that have an open Tx.
 var inTransaction = map[*conn]bool{}
 
+// sessionLock makes a check of inTransaction atomic with the host call that follows it. Any
+// allocation between the two can start the garbage collector, which lets other goroutines run.
+var sessionLock sync.Mutex
+
 var errOverlap = errors.New("a Tx is open on this database, and its rollback would also undo " +
 	"this call; use the Tx, or end it first (if these are two databases, open both by name)")
 
@@ -75,6 +80,17 @@ func (c *conn) checkOverlap() error {
 		}
 	}
 	return nil
+}
+
+// checkSavepoint refuses a savepoint outside a Tx, as PostgreSQL does. A rollback to that savepoint
+// would also undo the work of other connections.
+func (c *conn) checkSavepoint(text string) error {
+	const keyword = "savepoint"
+	text = withoutLeadingComments(text)
+	if inTransaction[c] || !isOneOf(text[:min(len(text), len(keyword))], keyword) {
+		return nil
+	}
+	return &Error{Code: "25P01", Message: "SAVEPOINT can only be used in a Tx; call Begin first"}
 }
 
 // contextError also reads the clock, because a context's timer cannot fire during a host call.
@@ -89,10 +105,15 @@ const abortLateStatement = "DO $$BEGIN RAISE query_canceled USING " +
 	"MESSAGE = 'a statement exceeded the deadline of its context'; END$$"
 
 func (c *conn) run(ctx context.Context, text string, args []driver.NamedValue) (*rows, error) {
+	sessionLock.Lock()
+	defer sessionLock.Unlock()
 	if err := contextError(ctx); err != nil {
 		return nil, err
 	}
 	if err := c.checkOverlap(); err != nil {
+		return nil, err
+	}
+	if err := c.checkSavepoint(text); err != nil {
 		return nil, err
 	}
 	changes := settingChanges(text, args)
@@ -149,6 +170,8 @@ func (c *conn) Close() error                             { return nil }
 // Begin opens a nested transaction. Because conn has no BeginTx, database/sql refuses an isolation
 // level and read-only mode, which a nested transaction cannot have.
 func (c *conn) Begin() (driver.Tx, error) {
+	sessionLock.Lock()
+	defer sessionLock.Unlock()
 	if err := c.checkOverlap(); err != nil {
 		return nil, err
 	}
@@ -166,15 +189,24 @@ type transaction struct {
 }
 
 func (t transaction) Commit() error {
+	sessionLock.Lock()
+	defer sessionLock.Unlock()
 	// After a failed statement the commit fails too, and database/sql then allows no Rollback.
 	if err := control(commit, t.conn.database); err != nil {
-		return errors.Join(err, t.Rollback())
+		return errors.Join(err, t.undo())
 	}
 	delete(inTransaction, t.conn)
 	return nil
 }
 
 func (t transaction) Rollback() error {
+	sessionLock.Lock()
+	defer sessionLock.Unlock()
+	return t.undo()
+}
+
+// undo rolls back the transaction. The caller must hold sessionLock.
+func (t transaction) undo() error {
 	delete(inTransaction, t.conn)
 	t.restoreSettings()
 	return control(rollback, t.conn.database)

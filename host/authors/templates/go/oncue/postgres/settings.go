@@ -278,7 +278,7 @@ func withoutLeadingComments(text string) string {
 			depth, text = depth+1, text[2:]
 		case depth > 0 && strings.HasPrefix(text, "*/"):
 			depth, text = depth-1, text[2:]
-		case depth > 0 || text[0] <= ' ':
+		case depth > 0 || text[0] <= ' ' || text[0] == ';':
 			text = text[1:]
 		case strings.HasPrefix(text, "--"):
 			_, text, _ = strings.Cut(text, "\n")

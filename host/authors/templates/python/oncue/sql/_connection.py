@@ -10,7 +10,7 @@ from wit_world.imports import postgres
 from .._values import optional, required
 from ._errors import InterfaceError, ProgrammingError, call
 from ._placeholders import Parameters, number
-from ._settings import Settings, changes_of, forget_settings, may_use_tables
+from ._settings import Settings, changes_of, forget_settings, may_use_tables, sets_savepoint
 from ._values import checked_text, from_field, to_parameter
 
 Row = tuple[Any, ...]
@@ -116,6 +116,11 @@ class Connection:
                 self._settings.begin()
                 _in_transaction[self] = self._pool_proxy()
                 self._has_only_read = True
+            elif sets_savepoint(text):
+                # A rollback to this savepoint would also undo the work of other connections.
+                raise ProgrammingError(
+                    "SAVEPOINT can only be used in a transaction; turn autocommit off first"
+                )
         self._has_only_read &= text.lstrip()[:6].upper().startswith(("SELECT", "SHOW"))
         rows = call(postgres.query, self.database, text, converted)
         for change in changes:

@@ -1,6 +1,7 @@
 """The exceptions of DB-API 2.0."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TypeVar
 
 from componentize_py_types import Err
@@ -13,6 +14,19 @@ class Warning(Exception):
     """Required by DB-API. It is never raised."""
 
 
+@dataclass(frozen=True)
+class Diagnostic:
+    """The fields of an error that PostgreSQL reported, under the names that psycopg gives them."""
+
+    sqlstate: str | None = None
+    message_primary: str | None = None
+    message_detail: str | None = None
+    message_hint: str | None = None
+    table_name: str | None = None
+    column_name: str | None = None
+    constraint_name: str | None = None
+
+
 class Error(Exception):
     """The base class of all errors. The attributes are set if PostgreSQL reported the error."""
 
@@ -23,6 +37,7 @@ class Error(Exception):
     table: str | None = None
     column: str | None = None
     constraint: str | None = None
+    diag = Diagnostic()
 
 
 class InterfaceError(Error):
@@ -77,6 +92,15 @@ def _convert(case: postgres.Error) -> Error:
     kinds = (kind for kind, prefixes in CLASSES.items() if case.value.sqlstate[:2] in prefixes)
     error = next(kinds, DatabaseError)(f"{fields.pop('message')} [{case.value.sqlstate}]")
     vars(error).update(fields)
+    error.diag = Diagnostic(
+        sqlstate=error.sqlstate,
+        message_primary=case.value.message,
+        message_detail=error.detail,
+        message_hint=error.hint,
+        table_name=error.table,
+        column_name=error.column,
+        constraint_name=error.constraint,
+    )
     return error
 
 

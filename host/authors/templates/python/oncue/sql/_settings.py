@@ -14,6 +14,7 @@ UNKNOWN = "*"
 SET = re.compile(
     r"(?:re)?set\b\s*(?:(local|session)\b\s*)?([\w.\"]*)\s*(?:=|to\b|zone\b)?(.*)", re.I | re.S
 )
+SAVEPOINT = re.compile(r"savepoint\b", re.I)
 SET_CONFIG = re.compile(r'\bset_config"?\s*(?:\(|(?=--|/\*))', re.I)
 CONSTANT = re.compile(r"(?:'([^']*)'|\$(\d+)|(true|false))(?:::\w+)?", re.I)
 ALIASES = {"schema": "search_path", "time": "timezone", "session_authorization": "authorization"}
@@ -55,6 +56,10 @@ def _without_leading_comments(text: str) -> str:
         else:
             break
     return text[at:]
+
+
+def sets_savepoint(text: str) -> bool:
+    return SAVEPOINT.match(_without_leading_comments(text)) is not None
 
 
 def _arguments(text: str) -> list[str]:
