@@ -1,5 +1,5 @@
 // @ts-check
-// Tells the bundler where the modules are that do not come from npm, and adapts axios.
+// Tells the bundler where the modules are that do not come from npm, and adapts libraries.
 
 import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
@@ -17,6 +17,9 @@ function oncue$reader(resolvers, type) {
     return response.arrayBuffer().then((bytes) => Buffer.from(bytes).toString(encoding));
   };
 }`;
+
+/** The files in which Drizzle converts the value of a JSON column with `JSON.stringify`. */
+const DRIZZLE_JSON = /[\\/]drizzle-orm[\\/]pg-core[\\/]columns[\\/]jsonb?\.c?js$/;
 
 /** @type {import("esbuild").Plugin} */
 export const kitModules = {
@@ -42,6 +45,13 @@ export const kitModules = {
       const source = readFileSync(path, "utf8");
       const adapted = source.replace(AXIOS_READER, "oncue$$reader(resolvers, $1)");
       return { contents: adapted + DECODING_READER };
+    });
+
+    // The driver gets only the text, in which NaN is already null and a Map is already empty.
+    build.onLoad({ filter: DRIZZLE_JSON }, ({ path }) => {
+      const toJson = `require(${JSON.stringify(resolve("oncue/json.ts"))}).toJson`;
+      const checked = () => `(value === undefined ? value : ${toJson}(value))`;
+      return { contents: readFileSync(path, "utf8").replace("JSON.stringify(value)", checked) };
     });
 
     // An installed package such as `events` also stands in for `node:events`.

@@ -4,6 +4,7 @@
 #![warn(missing_docs)]
 
 mod failure;
+mod finite;
 pub mod http;
 mod message;
 pub mod net;

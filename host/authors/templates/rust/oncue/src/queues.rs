@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::failure::milliseconds;
+use crate::finite::Finite;
 use crate::wit::oncue::handler::{exchanges, jobs, queues, types};
 use crate::{Refusal, Value};
 
@@ -26,7 +27,7 @@ impl<T: Serialize> Body for Json<T> {
     const CONTENT_TYPE: Option<&'static str> = Some("application/json");
 
     fn encode(self) -> Result<Vec<u8>, Refusal> {
-        serde_json::to_vec(&self.0)
+        serde_json::to_vec(&Finite(&self.0))
             .map_err(|error| Refusal::other(format!("the value has no JSON form: {error}")))
     }
 }

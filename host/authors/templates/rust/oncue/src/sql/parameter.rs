@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::Error;
 use crate::Json;
+use crate::finite::Finite;
 use crate::wit::oncue::sql::postgres::{Scalar, Value};
 
 /// A value that can be a statement's parameter. `None` is `NULL`, bytes are `bytea`, and any other
@@ -51,7 +52,7 @@ impl Parameter for u64 {
 
 impl<T: Serialize> Parameter for Json<T> {
     fn to_value(&self) -> Result<Value, Error> {
-        let text = serde_json::to_string(&self.0)
+        let text = serde_json::to_string(&Finite(&self.0))
             .map_err(|error| Error::Conversion(format!("a parameter has no JSON form: {error}")))?;
         Ok(Value::Single(Scalar::Json(text)))
     }
