@@ -12,6 +12,7 @@ mod matrix;
 mod native;
 pub mod project;
 mod python_imports;
+mod python_locales;
 mod python_tls;
 mod redirects;
 mod replay;

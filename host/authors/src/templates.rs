@@ -176,6 +176,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("Cargo.lock", "rust/Cargo.lock"),
             text!("oncue/Cargo.toml", "rust/oncue/Cargo.toml.template"),
             text!("oncue/src/failure.rs", "rust/oncue/src/failure.rs"),
+            text!("oncue/src/finite.rs", "rust/oncue/src/finite.rs"),
             text!("oncue/src/http.rs", "rust/oncue/src/http.rs"),
             text!(
                 "oncue/src/http/redirect.rs",
@@ -271,6 +272,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             python!("oncue_entry/libraries/for_threading.py"),
             python!("oncue_entry/libraries/for_threads.py"),
             python!("oncue_entry/libraries/for_urllib3.py"),
+            python!("oncue_entry/locales.py"),
             python!("oncue_entry/log_buffers.py"),
             python!("oncue_entry/log_level.py"),
             python!("oncue_entry/net/__init__.py"),

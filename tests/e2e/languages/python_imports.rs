@@ -25,6 +25,7 @@ fn import_then(lines: &str, script: &str) -> Result<(), String> {
     write("../tickets.py", "import os\nPREFIX = os.urandom(4)");
     write("../meter.py", "import atexit\natexit.register(list)");
     write("../bus.py", "import weakref\nweak = weakref.WeakSet()");
+    write("../billing.py", "import os\nos.getenv('BILLING_MODE')");
     write("../orjson.cpython-39-darwin.so", "");
     let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
     write("app.py", &app);
@@ -210,4 +211,18 @@ fn starting_a_thread_fails_the_build_but_a_lock_does_not() {
     let starts = "import threading\ndef work(): threading.Thread(target=print).start()";
     is_refused(starts, "has one thread");
     assert_eq!(import("import threading\nlock = threading.Lock()"), Ok(()));
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_variable_that_a_package_read_at_build_time_is_reported_if_it_is_set() {
+    require(&["python3"]);
+    // The script fails on purpose, because only a failure returns the standard error.
+    let start = |name: &str| {
+        let script = format!("import os\nos.environ['{name}'] = 'live'\n{START}\nos._exit(1)");
+        import_then("import billing", &script).expect_err("exits")
+    };
+    let said = start("BILLING_MODE");
+    assert!(said.contains("billing read BILLING_MODE"), "{said}");
+    assert_eq!(start("OTHER"), "");
 }

@@ -12,7 +12,7 @@ from wit_world.imports.types import Failure, Failure_Defer, Failure_Reject, Fail
 
 import oncue
 
-from . import files, imports, strftime, unfinished, warm_up
+from . import files, imports, locales, strftime, unfinished, warm_up
 from .seal import seal
 from .snapshot import Snapshot
 
@@ -22,6 +22,7 @@ FAILURES = get_args(Failure)
 del Err.__setattr__
 
 files.install()
+locales.install()
 strftime.install()
 unfinished.guard_units()
 _snapshot = Snapshot()
@@ -106,9 +107,12 @@ class _Export:
     def handle(self, given: object) -> None:
         try:
             with unfinished.Watch():
+                locales.check_time_zone()
                 answer = _snapshot.handler(type(self).__name__).handle(given)
                 while isinstance(answer, Coroutine):
                     answer = _run(answer)
+                # The handler may have set TZ itself.
+                locales.check_time_zone()
                 _accept(answer)
         except (Err, BaseExceptionGroup, oncue.Reject, oncue.Retry, oncue.Defer) as error:
             raise Err(_failure(error)) from None

@@ -77,6 +77,8 @@ class Snapshot:
         # Installed packages that draw random numbers at import, and those that look out for a fork.
         self._drawing: set[str] = set()
         self._fork_aware: set[str] = set()
+        # The variables that installed packages read at import: the package, and the value it got.
+        self._variables: dict[str, tuple[str, str | None]] = {}
         self._pid = 1
         vars(os).update(getpid=self._getpid)
         exits.install()
@@ -152,7 +154,7 @@ class Snapshot:
         elif event == "call" and frame.f_code is Snapshot._getpid.__code__:
             self._note(frame, self._fork_aware)
         elif event == "call" and frame.f_code in READS_ENVIRONMENT:
-            self._note(frame)
+            self._note_variable(frame)
         elif event == "c_call" and self._is_draw(called):
             self._note(frame, self._drawing)
         elif event == "c_call" and _is_clock(called):
@@ -179,6 +181,25 @@ class Snapshot:
         elif packages is not None and package not in sys.stdlib_module_names:
             packages.add(package)
 
+    def _note_variable(self, frame: FrameType) -> None:
+        packages: set[str] = set()
+        self._note(frame, packages)
+        name = frame.f_locals.get("key")
+        for package in packages - {"oncue", "oncue_entry"}:
+            if isinstance(name, str):
+                self._variables.setdefault(name, (package, os.environ.get(name)))
+
+    def _warn_of_missed_variables(self) -> None:
+        # This is not an error, because the package may read the variable again when it is used.
+        for name in self._variables.keys() & os.environ:
+            package, value = self._variables[name]
+            if os.environ[name] != value:
+                print(
+                    f"warning: the package {package} read {name} when the build imported it, so "
+                    "it may ignore the value that is set now; configure the package in your code",
+                    file=sys.stderr,
+                )
+
     def end_build(self) -> None:
         """Discards the project's modules and handlers if each instance will import them again."""
         if self._varies:
@@ -203,6 +224,8 @@ class Snapshot:
             self._pid = 0
             for generator in self._unseeded:
                 generator.seed()
+            if self._variables:
+                self._warn_of_missed_variables()
             if self._varies:
                 self._import_anew()
         return self._handlers[class_name]
