@@ -210,6 +210,8 @@ fn the_go_kit_does_a_handlers_usual_work() {
         "stopped-timer",
         "delayed",
         "batch",
+        "batch-after-warm-up",
+        "reset-timer",
     ] {
         kit.puts(case, "audit", "audit");
     }

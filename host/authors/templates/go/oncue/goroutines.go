@@ -19,21 +19,30 @@ const (
 	startupYields = 10
 )
 
-const periodicHint = "if main starts periodic work that no message depends on, call " +
-	"oncue.AllowPeriodicWork in main"
+func periodicHint() string {
+	if allowsPeriodicWork {
+		return "if this is periodic work, drive it with a time.Ticker that main starts, because " +
+			"oncue.AllowPeriodicWork does not cover a timer that is started or reset later"
+	}
+	return "if main starts periodic work that no message depends on, call " +
+		"oncue.AllowPeriodicWork in main"
+}
 
 var (
 	// The goroutines that outlived main, by id, with the source lines at which each idles. The
 	// lines are empty for a goroutine that was still starting, which may then idle anywhere.
 	background = map[string]string{}
-	// The number of timers of each kind that main left and that messages do not wait for.
-	backgroundTimers   = map[pendingTimer]int{}
+	// The timers and tickers that main left and that messages do not wait for.
+	backgroundTimers   = map[pendingTimer]bool{}
 	allowsPeriodicWork bool
 )
 
 // AllowPeriodicWork declares that no message depends on the timers, tickers and sleeping goroutines
 // that main leaves behind, such as the janitor of a cache. Messages then commit without waiting for
 // them. Call it from main.
+//
+// A timer that is started or reset after main has returned may hold a message's work, so messages
+// still wait for it. Periodic work must therefore use a [time.Ticker], not [time.After] in a loop.
 //
 // Do not use it for a goroutine that buffers the work of messages and flushes it later. The
 // instance may be dropped before the flush, and that work would be lost.
@@ -70,7 +79,7 @@ func noteBackground() {
 	}
 	if allowsPeriodicWork {
 		for _, timer := range timers {
-			backgroundTimers[timer]++
+			backgroundTimers[timer] = true
 		}
 	}
 }
@@ -105,7 +114,7 @@ func awaitUnfinishedWork() error {
 			return unfinishedGoroutine(busy)
 		case !isBusy && isLate():
 			return fmt.Errorf("%s at the deadline; stop the timer or cancel its context before "+
-				"the handler returns, or, %s", timer, periodicHint)
+				"the handler returns, or, %s", timer.description, periodicHint())
 		}
 		time.Sleep(pause)
 	}
@@ -114,7 +123,7 @@ func awaitUnfinishedWork() error {
 func unfinishedGoroutine(busy goroutine) error {
 	if _, isBackground := background[busy.id]; isBackground {
 		return fmt.Errorf("a goroutine of main is not idle at the deadline; let it finish its work "+
-			"before the handler returns, or, %s: goroutine %s", periodicHint, busy.stack)
+			"before the handler returns, or, %s: goroutine %s", periodicHint(), busy.stack)
 	}
 	return fmt.Errorf("a goroutine has not ended by the deadline; wait for it or stop it "+
 		"before the handler returns, or start it in main: goroutine %s", busy.stack)
@@ -132,13 +141,12 @@ func firstUnfinishedGoroutine() (goroutine, bool) {
 }
 
 func firstUnfinishedTimer() (pendingTimer, bool) {
-	seen := map[pendingTimer]int{}
 	for _, timer := range pendingTimers() {
-		if seen[timer]++; seen[timer] > backgroundTimers[timer] {
+		if !backgroundTimers[timer] {
 			return timer, true
 		}
 	}
-	return "", false
+	return pendingTimer{}, false
 }
 
 // otherGoroutines lists all goroutines but the caller's. The runtime offers them only as text, in

@@ -18,7 +18,7 @@ type runtimeTimer struct {
 	when, period int64
 	_            func(any, uintptr, int64)
 	callback     any
-	_            uintptr
+	sequence     uintptr
 	heap         *runtimeTimerHeap
 }
 
@@ -54,33 +54,49 @@ func findTimerHeap() {
 	}
 }
 
-// pendingTimer describes a timer for an error message.
-type pendingTimer string
+// pendingTimer identifies one start of a timer or ticker. After Reset, it compares as different.
+type pendingTimer struct {
+	// The pointer keeps the timer allocated, so no later timer can have the same address.
+	timer *runtimeTimer
+	// The time at which a timer fires. It is 0 for a ticker, whose time changes with each tick.
+	when int64
+	// The runtime increments this number when a timer with a channel is stopped or reset.
+	sequence    uintptr
+	description string
+}
 
 // pendingTimers lists the calls that time.AfterFunc has yet to make, and the timers and tickers on
 // whose channel a goroutine is blocked.
 func pendingTimers() []pendingTimer {
 	// The runtime reorders the heap whenever the scheduler runs, which an allocation can cause.
-	var timers []runtimeTimer
+	type snapshot struct {
+		runtimeTimer
+		address *runtimeTimer
+	}
+	var timers []snapshot
 	for cap(timers) < len(timerHeap.entries) {
-		timers = make([]runtimeTimer, 0, len(timerHeap.entries))
+		timers = make([]snapshot, 0, len(timerHeap.entries))
 	}
 	for _, entry := range timerHeap.entries {
-		timers = append(timers, *entry.timer)
+		timers = append(timers, snapshot{*entry.timer, entry.timer})
 	}
 	var pending []pendingTimer
 	for _, timer := range timers {
 		if timer.when == 0 || timer.state&timerZombie != 0 {
 			continue
 		}
+		found := pendingTimer{timer: timer.address, when: timer.when, sequence: timer.sequence}
 		if callback, isAfterFunc := timer.callback.(func()); isAfterFunc {
 			name := runtime.FuncForPC(reflect.ValueOf(callback).Pointer()).Name()
-			pending = append(pending, pendingTimer("time.AfterFunc has not yet called "+name))
+			found.description = "time.AfterFunc has not yet called " + name
 		} else if timer.isChannel && timer.period > 0 {
-			pending = append(pending, "a goroutine is waiting for a time.Ticker")
+			found.when, found.description = 0, "a goroutine is waiting for a time.Ticker"
 		} else if timer.isChannel {
-			pending = append(pending, "a goroutine is waiting for a time.Timer")
+			found.description = "a goroutine is waiting for a time.Timer"
+		} else {
+			continue
 		}
+		pending = append(pending, found)
 	}
 	return pending
 }
