@@ -28,7 +28,7 @@ function prototypeInSource(source) {
 }
 
 const known = new WeakMap();
-/** The target of each bound function, which has no source of its own. */
+/** The target of each bound function or proxy, which has no source of its own. */
 const targets = new WeakMap();
 
 function asyncPrototypeOf(value) {
@@ -43,6 +43,21 @@ Function.prototype.bind = function (...values) {
   targets.set(bound, this);
   return bound;
 };
+
+function noteProxy(proxy, target) {
+  if (typeof target === "function") targets.set(proxy, target);
+  return proxy;
+}
+
+const { revocable } = Proxy;
+Proxy.revocable = (target, traps) => {
+  const result = revocable(target, traps);
+  noteProxy(result.proxy, target);
+  return result;
+};
+globalThis.Proxy = new Proxy(Proxy, {
+  construct: (Plain, [target, traps]) => noteProxy(new Plain(target, traps), target),
+});
 
 for (const owner of [Object, Reflect]) {
   const plain = owner.getPrototypeOf;

@@ -28,6 +28,7 @@ for (const [{ prototype }, name] of [
   [Number, "toLocaleString"],
   [BigInt, "toLocaleString"],
   [Array, "toLocaleString"],
+  [Object.getPrototypeOf(Uint8Array), "toLocaleString"],
 ]) {
   const plain = prototype[name];
   prototype[name] = function (locale, options) {
