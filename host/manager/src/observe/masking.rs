@@ -6,6 +6,7 @@ use super::failed_units::{FailedUnit, KeptBody};
 use crate::contract::secrets::SecretMatcher;
 
 mod lookalikes;
+mod nested;
 mod recording;
 
 /// The secrets to mask in a task's data, each with the placeholder that is shown instead of its

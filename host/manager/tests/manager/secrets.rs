@@ -122,6 +122,26 @@ fn credentials_are_recognised_by_the_same_names_as_in_a_saved_case() {
 }
 
 #[test]
+fn strings_in_an_array_or_object_that_is_named_like_a_credential_are_masked() {
+    let recording = recorded(&["a"], |task| {
+        for body in [
+            r#"{"token": ["first-sesame", {"a": "]second-sesame"}], "b": ["kept-0001"]}"#,
+            r#"{"token":{"expires_at":"kept-0002","result":"approved","value":"third-sesame"}}"#,
+            r#"{"SecretString":"{\"password\":{\"new\":\"fourthsesame\"}}"}"#,
+            r#"{"api_keys":["fifth-sesame"#,
+        ] {
+            respond(task, "identity", body.as_bytes());
+        }
+        trapped()
+    });
+    let json = json!(recording).to_string();
+    assert!(!json.contains("sesame"), "{json}");
+    for kept in ["kept-0001", "kept-0002", "approved"] {
+        assert!(json.contains(kept), "{json}");
+    }
+}
+
+#[test]
 fn ordinary_values_in_fields_that_are_named_like_credentials_are_kept() {
     let recording = recorded(&["approved cart-4711"], |task| {
         block_on(task.get(GetOptions::default())).unwrap();

@@ -6,7 +6,9 @@
 
 use oncue_core::message::MessageId;
 use oncue_manager::contract::recording::placeholder;
-use oncue_manager::contract::secrets::credentials::{is_credential, url_passwords};
+use oncue_manager::contract::secrets::credentials::{
+    NestedCredentials, is_credential, url_passwords,
+};
 use oncue_manager::contract::secrets::{MIN_HIDDEN, SecretMatcher};
 use oncue_runtime::Secrets;
 use serde_json::Value;
@@ -147,6 +149,7 @@ fn redact_elements(xml: &str) -> String {
 /// would round numbers, and requests with different amounts could then compare as equal.
 fn redact_fields(json: &str, nesting: u8) -> String {
     let (mut masked, mut rest, mut follows_credential) = (String::new(), json, false);
+    let mut nested = NestedCredentials::default();
     while let Some(start) = rest.find('"') {
         let (between, from_quote) = rest.split_at(start);
         let mut strings = serde_json::Deserializer::from_str(from_quote).into_iter::<String>();
@@ -155,8 +158,9 @@ fn redact_fields(json: &str, nesting: u8) -> String {
         };
         let (quoted, after) = from_quote.split_at(strings.byte_offset());
         masked.push_str(between);
+        let is_nested = nested.advance(between, &text, after).is_some();
         // An empty token often marks the last page of a listing.
-        if follows_credential && between.trim() == ":" && !text.is_empty() {
+        if is_nested || (follows_credential && between.trim() == ":" && !text.is_empty()) {
             masked.extend(["\"", REDACTED, "\""]);
         } else if let Some(redacted) = redact_nested(&text, nesting) {
             masked.push_str(&Value::String(redacted).to_string());
@@ -209,6 +213,19 @@ mod tests {
         assert!(masks.reveals("pin", "pin=4711"));
         assert!(!masks.reveals("pin", "147110 open sesame"));
         assert!(!masks.reveals("unset", &unset));
+    }
+
+    #[test]
+    fn strings_in_an_array_or_object_that_is_named_like_a_credential_are_masked() {
+        for json in [
+            r#"{"token": ["*", "", ["*"]], "a": ["b"]}"#,
+            r#"[{"token":{"type":"Bearer","a":[{"b":"*"}],"c":1,"d":"*"}},{"e":"f"},"g"]"#,
+            r#"{"token":{},"a":{"b":"c"},"secret":null,"tokens":["d"],"api_keys":["*"]}"#,
+            r#"{"a":"{\"password\":{\"new\":\"*\"}}"}"#,
+        ] {
+            let masked = Masks::default().body(&json.replace('*', "x]}"));
+            assert_eq!(masked, json.replace('*', REDACTED));
+        }
     }
 
     #[test]

@@ -27,11 +27,11 @@ use crate::observe::failed_units::KeptBody;
 /// The maximum number of cookies and OAuth tokens to redact from one recording of a handler call.
 ///
 /// The same number of other credentials, such as passwords, can be redacted in addition.
-const MAX_CREDENTIALS: usize = 64;
+pub(super) const MAX_CREDENTIALS: usize = 64;
 
 /// The maximum number of bytes to redact for one credential in a recorded HTTP response. The rest
 /// of a longer credential stays visible.
-const MAX_TOKEN: usize = 16 << 10;
+pub(super) const MAX_TOKEN: usize = 16 << 10;
 
 /// The prefix of the placeholders that replace credentials in recorded HTTP responses:
 /// `received-1`, `received-2` and so on.
@@ -121,6 +121,7 @@ impl Secrets {
                 break;
             }
         }
+        self.add_nested(&bodies, &mut known, &mut lookalikes, shown);
         bodies
     }
 
@@ -128,7 +129,7 @@ impl Secrets {
     /// found so far.
     ///
     /// Returns false if `value` needs masking but `known` already has `limit` entries.
-    fn add_credential(
+    pub(super) fn add_credential(
         &mut self,
         value: String,
         known: &mut Vec<String>,
@@ -475,7 +476,7 @@ fn nested_json_value(text: &str) -> Option<(String, &str)> {
 }
 
 /// Returns the content of a JSON string without its escapes, or unchanged if it is invalid.
-fn unescape(value: &str) -> String {
+pub(super) fn unescape(value: &str) -> String {
     serde_json::from_str(&format!("\"{value}\"")).unwrap_or_else(|_| value.to_owned())
 }
 
