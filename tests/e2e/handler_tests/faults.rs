@@ -73,6 +73,27 @@ fn a_handler_that_puts_to_its_own_queue_is_judged_unit_by_unit() {
         .is(0, &passed);
 }
 
+/// Returns queue attributes with which a failed message is retried at once.
+fn no_retry_delay() -> Value {
+    json!({"retry": {"initial": "0s", "max": "0s"}})
+}
+
+#[test]
+fn a_retry_without_a_delay_is_not_mistaken_for_a_partial_commit() {
+    let input = json!({"messages": texts(&["a", "b"]), "trigger": no_retry_delay()});
+    Cases::with("one", &input)
+        .test("echo", &["--bless"])
+        .is(0, &["ok    cut-off", "ok    fuel", "1 case passed"]);
+}
+
+#[test]
+fn a_partial_commit_is_found_although_retries_have_no_delay() {
+    let input = json!({"messages": texts(&["to and fro"]), "trigger": no_retry_delay()});
+    Cases::with("one", &input)
+        .test("commits-half", &["--bless"])
+        .is(1, &["FAIL  refused-put", "FAIL  cut-off"]);
+}
+
 #[test]
 fn run_and_test_warn_of_a_put_past_the_hop_limit() {
     let warning = ["warning: ", "[hop-limit]"];

@@ -297,6 +297,13 @@ impl<'a> ActiveRun<'a> {
         Ok(())
     }
 
+    /// Changes the attributes of the queue under test.
+    pub(super) fn alter_queue(&self, patch: QueuePatch) -> Result<(), Failure> {
+        let altered = self.handle.queues().alter(self.queue.clone(), patch);
+        self.bench.runtime.block_on(altered).map_err(refused)?;
+        Ok(())
+    }
+
     /// Returns the results of the run so far.
     pub(super) fn observe(&self) -> Result<Observed, Failure> {
         let (queue, tasks) = self.bench.runtime.block_on(async {

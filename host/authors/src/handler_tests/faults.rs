@@ -71,6 +71,9 @@ pub(super) struct Injection {
     pub(super) step: usize,
     pub(super) before: Observed,
     pub(super) after: Observed,
+    /// Whether the batch is a single message that was retried without a delay. `after` then
+    /// includes the results of that retry.
+    pub(super) includes_retry: bool,
 }
 
 /// The results of a run with an injected fault.
@@ -219,10 +222,15 @@ impl<'a> Rig<'a> {
             running.settle()?;
             if injection.is_none() && running.was_injected() {
                 let after = running.observe()?;
+                let includes_retry = self.is_exact()
+                    && !self.bench.plugin.version.style.works_the_queue()
+                    && (after.messages.last())
+                        .is_some_and(|it| running.probe.was_attempted_after_fault(it.id));
                 injection = Some(Injection {
                     step,
                     before,
                     after,
+                    includes_retry,
                 });
                 if again {
                     self.retry_failed(running, range)?;

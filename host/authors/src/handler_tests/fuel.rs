@@ -1,6 +1,7 @@
 //! Finds the minimum fuel with which a test case passes, by binary search. Also checks that a
 //! handler that runs out of fuel leaves no partial work.
 
+use oncue_core::definition::Retry;
 use oncue_core::outcome::Outcome;
 use oncue_core::quantity::format_count;
 use oncue_terminal::exit::Failure;
@@ -9,7 +10,7 @@ use oncue_terminal::render::time::format_number;
 use super::diff::differences;
 use super::fault_kind::FaultKind;
 use super::faults::{Rig, any_ended};
-use super::job::Job;
+use super::job::{Job, QUICK_RETRY, retry_patch};
 use super::observed::Observed;
 use super::probe::InjectedFault;
 use super::trial::Trial;
@@ -145,6 +146,12 @@ fn retry_with_enough_fuel(
     }
     let known = running.observe()?;
     running.set_fuel(low)?;
+    // Without a delay, the message would use up its attempts before it gets more fuel.
+    running.alter_queue(retry_patch(Retry {
+        initial: QUICK_RETRY,
+        max: QUICK_RETRY,
+        jitter: 0,
+    }))?;
     running.put(std::slice::from_ref(last))?;
     running.settle()?;
     let after = running.observe()?;
@@ -157,6 +164,7 @@ fn retry_with_enough_fuel(
         ));
     }
     running.set_fuel(enough)?;
+    running.alter_queue(retry_patch(rig.job.attributes().retry))?;
     let count = rig.job.puts.len();
     rig.retry_failed(&running, count - 1..count)?;
     let wrong = rig.differs(&running.observe()?);

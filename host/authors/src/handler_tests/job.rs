@@ -8,7 +8,7 @@ use bytes::Bytes;
 use oncue_core::amqp::{EXCHANGE, Properties, Publication, ROUTING_KEY, USER_ID};
 use oncue_core::definition::{
     Change, Layered, Patch as _, ProcessAttributes, ProcessPatch, QueueAttributes, QueuePatch, Raw,
-    TriggerType,
+    Retry, TriggerType,
 };
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -283,6 +283,17 @@ pub(super) fn fuel_patch(fuel: u64) -> ProcessPatch {
     let fuel = i64::try_from(fuel.max(1)).unwrap_or(i64::MAX);
     let table = Raw::Table(vec![("fuel".to_owned(), Raw::Integer(fuel))]);
     ProcessPatch::parse(&table).expect("fuel within its bounds")
+}
+
+/// Returns a patch that sets a queue's retry delays.
+pub(super) fn retry_patch(retry: Retry) -> QueuePatch {
+    let flags = [
+        ("retry.initial", format!("{}ms", retry.initial)),
+        ("retry.max", format!("{}ms", retry.max)),
+        ("retry.jitter", retry.jitter.to_string()),
+    ];
+    let flags = flags.map(|(name, value)| (name.to_owned(), value));
+    QueuePatch::parse_flags(&flags).expect("delays within their bounds")
 }
 
 /// Returns the publication of a test message that names its publisher, exchange or routing key. A

@@ -46,6 +46,8 @@ struct Observations {
     counted: usize,
     puts: usize,
     was_injected: bool,
+    /// The messages for which an attempt began after the fault was injected.
+    attempted_after_fault: BTreeSet<MessageId>,
     queues: BTreeSet<QueueName>,
     failures: BTreeMap<MessageId, (Outcome, String)>,
 }
@@ -78,6 +80,11 @@ impl CallProbe {
         self.seen.lock().was_injected
     }
 
+    /// Returns whether an attempt at `message` began after the fault was injected into a call.
+    pub(super) fn was_attempted_after_fault(&self, message: MessageId) -> bool {
+        self.seen.lock().attempted_after_fault.contains(&message)
+    }
+
     /// Returns the number of puts and requests that the handler has made.
     pub(super) fn puts(&self) -> usize {
         self.seen.lock().puts
@@ -96,7 +103,12 @@ impl CallProbe {
 
 impl Probe for CallProbe {
     fn entered(&self, message: &Delivered) {
-        self.outside.begin_attempt(message.message.header.id);
+        let id = message.message.header.id;
+        self.outside.begin_attempt(id);
+        let mut seen = self.seen.lock();
+        if seen.was_injected {
+            seen.attempted_after_fault.insert(id);
+        }
     }
 
     fn failed(&self, message: MessageId, outcome: Outcome, detail: &str) {

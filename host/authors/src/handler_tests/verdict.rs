@@ -25,6 +25,11 @@ pub(super) fn judge(
                 .to_owned(),
         ));
     };
+    if injection.includes_retry {
+        // The effects of the failed attempt cannot be told from those of the retry. Any that it
+        // left make the final results differ.
+        return same_end(rig, &fault_run.last);
+    }
     if kind == FaultKind::RefusedPut {
         return refused_put(rig, fault_run, injection);
     }
