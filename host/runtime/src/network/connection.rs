@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::header::{HOST, PROXY_AUTHORIZATION};
 use http::uri::Scheme;
 use http::{Request, StatusCode, Uri};
-use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
 use oncue_core::names::ProcessName;
@@ -38,7 +38,7 @@ impl Connection {
     pub(super) async fn over(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     ) -> Result<Self> {
-        let (mut sender, io) = handshake(TokioIo::new(stream)).await?;
+        let (mut sender, io) = http_client().handshake(TokioIo::new(stream)).await?;
         // The response or its body reports any connection error.
         let io = spawn(io);
         sender.ready().await?;
@@ -48,6 +48,16 @@ impl Connection {
             _io: io,
         })
     }
+}
+
+/// Returns a client that accepts a folded response header, and spaces before a header's colon.
+/// RFC 9112 forbids servers to send them, but some do, and common clients accept them.
+fn http_client() -> Builder {
+    let mut builder = Builder::new();
+    builder
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .allow_spaces_after_header_name_in_responses(true);
+    builder
 }
 
 /// The settings, such as the proxy and the TLS configuration, with which a handler connects to one
@@ -145,7 +155,7 @@ async fn tunnel(stream: Stream, proxy: &Intercept, authority: &str) -> Result<St
     }
     let request = request.body(String::new());
     let request = request.map_err(|_invalid| Error::HttpRequestUriInvalid)?;
-    let (mut sender, io) = handshake(TokioIo::new(stream)).await?;
+    let (mut sender, io) = http_client().handshake(TokioIo::new(stream)).await?;
     let _io = spawn(io.with_upgrades());
     let response = sender.send_request(request).await?;
     let status = response.status();
@@ -161,4 +171,25 @@ async fn tunnel(stream: Stream, proxy: &Intercept, authority: &str) -> Result<St
     }
     let tunnel = hyper::upgrade::on(response).await?;
     Ok(Box::new(TokioIo::new(tunnel)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_response_may_fold_a_header_or_have_a_space_before_a_colon() {
+        let (client, mut server) = tokio::io::duplex(1024);
+        let mut connection = Connection::over(client).await.expect("a connection");
+        let request = Request::new(WasiBody::default());
+        let response = connection.sender.send_request(request);
+        server.read_u8().await.expect("the start of the request");
+        let head = b"HTTP/1.1 204 No Content\r\nFolded: a\r\n b\r\nSpaced : c\r\n\r\n";
+        server.write_all(head).await.expect("an open connection");
+        let response = response.await.expect("a response");
+        assert_eq!(response.headers()["folded"], "a b");
+        assert_eq!(response.headers()["spaced"], "c");
+    }
 }
