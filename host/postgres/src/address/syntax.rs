@@ -9,6 +9,23 @@ use percent_encoding::percent_decode_str;
 
 use super::{FORM, invalid};
 
+/// The parameters whose loss would weaken the connection or select another store.
+const GUARDED: [&str; 13] = [
+    "sslmode",
+    "ssl",
+    "sslrootcert",
+    "sslcert",
+    "sslkey",
+    "sslcrl",
+    "sslcrldir",
+    "ssl_min_protocol_version",
+    "channel_binding",
+    "require_auth",
+    "gssencmode",
+    "target_session_attrs",
+    "schema",
+];
+
 /// The parameters of a connection string that have not been consumed yet. A repeated parameter
 /// keeps its last value.
 #[derive(Default)]
@@ -131,6 +148,7 @@ impl Parameters {
         let (hosts, ports): (Vec<_>, Vec<_>) = hosts?.into_iter().unzip();
         self.set_part("host", &hosts.join(","));
         self.set_part("port", &ports.join(","));
+        check_separators(path)?;
         self.set_part("dbname", path.strip_prefix('/').unwrap_or(path));
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').ok_or_else(|| {
@@ -146,6 +164,7 @@ impl Parameters {
                     "has a # in a parameter; separate parameters with &, and write # as %23",
                 ));
             }
+            check_separators(value)?;
             self.set(&key, percent_decode_str(value).collect());
         }
         Ok(())
@@ -161,18 +180,43 @@ impl Parameters {
         let mut rest = text.trim_start();
         loop {
             let pair = rest.split_once('=');
-            let Some((key, after)) = pair.filter(|(key, _)| is_keyword(key.trim_end())) else {
+            let Some((key, after_key)) = pair.filter(|(key, _)| is_keyword(key.trim_end())) else {
                 return Err(invalid(format!(
                     "is neither a PostgreSQL URL nor a list of KEYWORD=VALUE pairs; {FORM}"
                 )));
             };
-            let (value, after) = read_value(after.trim_start())?;
+            let (value, after) = read_value(after_key.trim_start())?;
+            if !after_key.trim_start().starts_with('\'') {
+                check_separators(&value)?;
+            }
             self.set(key.trim_end(), value.into_bytes());
             rest = after.trim_start();
             if rest.is_empty() {
                 return Ok(());
             }
         }
+    }
+}
+
+/// Fails if a value contains one of the [`GUARDED`] parameters, which a wrong or missing separator
+/// would otherwise turn off without notice.
+///
+/// libpq refuses every `=` in a URL's value. Released versions accepted it, as in a padded base64
+/// password, so only these parameters are refused.
+fn check_separators(value: &str) -> io::Result<()> {
+    let mut names = value.split('=').rev().skip(1);
+    let find = |text: &str| {
+        GUARDED
+            .iter()
+            .find(|name| text.trim_end().ends_with(**name))
+    };
+    match names.find_map(find) {
+        None => Ok(()),
+        Some(name) => Err(invalid(format!(
+            "has {name}= inside another value, where it has no effect. In a URL, write ? before \
+             the first parameter, & before each other one, and an = in a value as %3D. Separate \
+             KEYWORD=VALUE pairs with spaces, and put such a value in single quotes"
+        ))),
     }
 }
 
