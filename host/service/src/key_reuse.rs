@@ -11,8 +11,9 @@ use std::hash::{BuildHasher as _, RandomState};
 use oncue_access::identity::Right;
 use oncue_access::throttle::Throttle;
 use oncue_core::code::Code;
+use oncue_core::definition::limits::MAX_WINDOW;
 use oncue_core::names::QueueName;
-use oncue_core::time::{Millis, Timestamp};
+use oncue_core::time::Timestamp;
 use oncue_manager::ApiError;
 use oncue_manager::contract::port::PutRequest;
 use parking_lot::Mutex;
@@ -32,21 +33,20 @@ const MAX_MISMATCHES: u8 = 3;
 /// is a put that reuses a key with a different message.
 const MAX_KEYS: usize = 10_000;
 
-/// The minimum time for which a client's misuse of an idempotency key counts against its limit, in
-/// milliseconds.
-///
-/// The count should last as long as the key. The local idempotency window is not enough for that,
-/// because a remote queue may keep keys for longer.
-const MIN_MEMORY: Millis = 600_000;
-
 /// Counts how often each client has recently reused an idempotency key with a different message.
 #[derive(Default)]
 pub(crate) struct KeyReuse {
-    callers: Mutex<HashMap<String, Mismatches>>,
+    local: Callers,
+    /// The counts of forwarded puts last longer, so they fill a table sooner. They have their own,
+    /// so that a full one does not refuse retries of local puts.
+    forwarded: Callers,
     hasher: RandomState,
     /// Rate-limits the warning that a caller sends idempotency keys to a queue that ignores them.
     ignored_keys: Throttle,
 }
+
+/// The counts of each client, by the client's name.
+type Callers = Mutex<HashMap<String, Mismatches>>;
 
 #[derive(Default)]
 struct Mismatches {
@@ -96,24 +96,34 @@ impl Session {
         identity.may_on(Right::Browse, queue) || identity.may_on(Right::Get, queue)
     }
 
-    /// Limits how often a client may reuse an idempotency key on a queue that it cannot read.
-    /// `is_same` says whether the new message equals the original.
+    /// Limits how often a client may reuse an idempotency key in a forwarded put to a queue that it
+    /// cannot read. `is_same` says whether the new message equals the original.
     ///
-    /// For a forwarded put, call this before relaying the response.
+    /// Call this before relaying the response.
     ///
     /// # Errors
     /// Returns `not-permitted` if the client has reused the key too often.
     pub fn check_key_reuse(&self, queue: &QueueName, key: &str, is_same: bool) -> Result<()> {
-        // The response to a duplicate put reveals `is_same`. Without a limit, the client could
-        // guess the original message by trial and error.
         if self.may_read(queue) {
             return Ok(());
         }
+        // The count must last as long as the key, and only the queue's home knows its window.
+        let callers = &self.service.0.key_reuse.forwarded;
+        self.count_key_reuse(callers, queue, key, is_same, self.now().after(MAX_WINDOW))
+    }
+
+    /// Fails if the client has reused `key` too often. Otherwise a mismatch counts until `until`.
+    fn count_key_reuse(
+        &self,
+        callers: &Callers,
+        queue: &QueueName,
+        key: &str,
+        is_same: bool,
+        until: Timestamp,
+    ) -> Result<()> {
         let (table, now) = (&self.service.0.key_reuse, self.now());
-        let window = self.handle().messages().idempotency_window(queue);
-        let until = now.after(window.unwrap_or(0).max(MIN_MEMORY));
         let hash = table.hasher.hash_one((queue.local().as_str(), key));
-        let mut callers = table.callers.lock();
+        let mut callers = callers.lock();
         let own = callers.entry(self.identity().name.clone()).or_default();
         if own.admit(hash, is_same, now, until) {
             return Ok(());
@@ -146,11 +156,19 @@ impl Session {
         if self.may_read(&put.queue) {
             return Ok(());
         }
-        let matches = self.handle().messages().matches_earlier_put(put);
-        match matches.map_err(|error| self.redact(error))? {
-            Some(is_same) => self.check_key_reuse(&put.queue, key, is_same),
-            None => Ok(()),
-        }
+        let messages = self.handle().messages();
+        let matches = messages.matches_earlier_put(put);
+        let Some(is_same) = matches.map_err(|error| self.redact(error))? else {
+            return Ok(());
+        };
+        // The count must last as long as the key, which may date from a longer window.
+        let window = messages.idempotency_window(&put.queue).unwrap_or(0);
+        let until = match messages.key_outlives(put, self.now().after(window)) {
+            Ok(false) => self.now().after(window),
+            Ok(true) | Err(_) => self.now().after(MAX_WINDOW),
+        };
+        let callers = &self.service.0.key_reuse.local;
+        self.count_key_reuse(callers, &put.queue, key, is_same, until)
     }
 
     /// Logs a warning if `queue` ignores idempotency keys because its `idempotency-window` is zero.

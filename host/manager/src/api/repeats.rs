@@ -3,7 +3,7 @@
 use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::names::QueueName;
-use oncue_core::time::Millis;
+use oncue_core::time::{Millis, Timestamp};
 use oncue_store::{CommitError, KnownKey};
 
 use super::handle::{Handle, Messages};
@@ -36,7 +36,7 @@ impl Handle {
         let is_repeat_only = request.options.is_repeat_only;
         if let Some(key) = put::valid_key(&request.options)
             && (is_repeat_only || put::is_refused_by(request, &route.attributes))
-            && self.earlier_put(key, route)?.is_some()
+            && self.earlier_put(key, route, self.shared.now())?.is_some()
         {
             return Ok(Some(Box::new(QueueAttributes {
                 max_message_length: u64::MAX,
@@ -50,13 +50,18 @@ impl Handle {
         }
     }
 
-    /// Looks up an earlier put with the idempotency key `key`. May change `route` to the route that
-    /// the earlier put took.
-    fn earlier_put(&self, key: &str, route: &mut Route) -> Result<Option<KnownKey>, ApiError> {
+    /// Looks up an earlier put whose idempotency key `key` is still valid at `time`. May change
+    /// `route` to the route that the earlier put took.
+    fn earlier_put(
+        &self,
+        key: &str,
+        route: &mut Route,
+        time: Timestamp,
+    ) -> Result<Option<KnownKey>, ApiError> {
         // A put that was forwarded to another queue manager has its key on the transmission queue.
         // The retry must go there too, to match the key.
-        let (store, now) = (&self.shared.store, self.shared.now());
-        let look_up = |route: &Route| store.key(&route.queue.name, &route.key(key), now);
+        let store = &self.shared.store;
+        let look_up = |route: &Route| store.key(&route.queue.name, &route.key(key), time);
         // A disabled put is not routed to the queue's home, but the first attempt may have been.
         if !route.attributes.put
             && let Some(home) = self.shared.home_elsewhere(&route.queue.name)
@@ -77,17 +82,30 @@ impl Messages<'_> {
     /// # Errors
     /// A failed read.
     pub fn matches_earlier_put(self, request: &PutRequest) -> Result<Option<bool>, ApiError> {
+        let earlier = self.key_at(request, self.shared.now())?;
+        let digest = earlier.and_then(|known| known.body_digest);
+        let own = key_for(request, 0, self.shared.now()).filter(|_| digest.is_some());
+        Ok(own.map(|own| !own.conflicts_with(digest, false)))
+    }
+
+    /// Returns whether the idempotency key of `request` is stored and will still be valid at
+    /// `time`. A key keeps the window that applied when it was stored.
+    ///
+    /// # Errors
+    /// A failed read.
+    pub fn key_outlives(self, request: &PutRequest, time: Timestamp) -> Result<bool, ApiError> {
+        Ok(self.key_at(request, time)?.is_some())
+    }
+
+    fn key_at(self, request: &PutRequest, time: Timestamp) -> Result<Option<KnownKey>, ApiError> {
         let (key, route) = (
             put::valid_key(&request.options),
             self.shared.route(&request.queue),
         );
-        let (Some(key), Ok(mut route)) = (key, route) else {
-            return Ok(None);
-        };
-        let earlier = self.handle.earlier_put(key, &mut route)?;
-        let digest = earlier.and_then(|known| known.body_digest);
-        let own = key_for(request, 0, self.shared.now()).filter(|_| digest.is_some());
-        Ok(own.map(|own| !own.conflicts_with(digest, false)))
+        match (key, route) {
+            (Some(key), Ok(mut route)) => self.handle.earlier_put(key, &mut route, time),
+            _ => Ok(None),
+        }
     }
 
     /// Returns how long this manager remembers the idempotency keys of puts to a queue, or `None`

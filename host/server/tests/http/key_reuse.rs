@@ -1,0 +1,47 @@
+//! The limit on guesses at a body lasts exactly as long as the idempotency key.
+
+use oncue_access::identity::Role;
+use serde_json::json;
+
+use crate::guarded::{Guarded, grants};
+
+async fn put(host: &Guarded, token: &str, pin: u32, status: u16) {
+    let put = json!({"queue": "a", "body": format!("pin {pin}"), "idempotency-key": "k"});
+    let unit = json!({"puts": [put]});
+    host.json(token, "POST", "/v1/units", unit).await.is(status);
+}
+
+async fn set_window(host: &Guarded, admin: &str, window: &str) {
+    let change = json!({"idempotency-window": window});
+    host.json(admin, "PATCH", "/v1/queues/a", change)
+        .await
+        .is(200);
+}
+
+#[tokio::test]
+async fn a_lowered_window_does_not_reset_the_count_of_guesses() {
+    let sender = ("sender", Role::Application, grants(&["a"], &[], &[]));
+    let (host, admin, made) = Guarded::with(&[sender]).await;
+    set_window(&host, &admin, "1d").await;
+    put(&host, &admin, 7, 201).await;
+    set_window(&host, &admin, "1m").await;
+    for pin in 1..=3 {
+        put(&host, &made[0], pin, 409).await;
+    }
+    host.server.clock.advance(3_600_000);
+    put(&host, &made[0], 7, 403).await;
+}
+
+#[tokio::test]
+async fn the_count_of_guesses_ends_with_the_key() {
+    let sender = ("sender", Role::Application, grants(&["a"], &[], &[]));
+    let (host, admin, made) = Guarded::with(&[sender]).await;
+    set_window(&host, &admin, "1m").await;
+    put(&host, &admin, 7, 201).await;
+    for pin in 1..=3 {
+        put(&host, &made[0], pin, 409).await;
+    }
+    host.server.clock.advance(61_000);
+    put(&host, &made[0], 8, 201).await;
+    put(&host, &made[0], 9, 409).await;
+}
