@@ -4,6 +4,7 @@ mod client;
 mod connections;
 mod consuming;
 mod crossing;
+mod dead_letter_keys;
 mod declared;
 mod exchange_rights;
 mod failover;

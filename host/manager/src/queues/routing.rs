@@ -116,6 +116,7 @@ impl ManagerState {
             missing: Vec::new(),
             queue_serial,
             has_alternate,
+            has_copy_keys: !copy_keys.is_empty(),
             required_queues: None,
         };
         self.limit_fan_out(&mut routed)?;

@@ -176,6 +176,29 @@ async fn a_definer_cannot_read_dead_letters_beyond_their_first_destination() {
 }
 
 #[tokio::test]
+async fn importing_a_chosen_routing_key_needs_publish_on_the_dead_letter_exchange() {
+    let set = json!({"declared": {"jobs": {"x-dead-letter-exchange": "amq.topic"}}});
+    let importer = |publish: &str| Grants {
+        put: patterns(&["jobs*"]),
+        operate: patterns(&["jobs*"]),
+        publish: patterns(&[publish]),
+        ..Grants::default()
+    };
+    let (guarded, made) = start(set, ["other", "other", "amq.topic"].map(importer)).await;
+    let cases = [("jobs.refund", 403), ("jobs", 200), ("jobs.refund", 200)];
+    for (index, (token, (key, status))) in made.iter().zip(cases).enumerate() {
+        let body = json!({"messages": [{
+            "id": format!("00c0ffee000000000000004{index}"),
+            "body": "x",
+            "amqp": format!("%00%{:02X}{key}%00%00", key.len()),
+            "dead-letter": {"reason": "rejected", "queue": "jobs"},
+        }]});
+        let path = "/v1/queues/jobs/import";
+        guarded.json(token, "POST", path, body).await.is(status);
+    }
+}
+
+#[tokio::test]
 async fn binding_a_queue_that_dead_letters_by_routing_key_needs_put_everywhere() {
     let set =
         json!({"declared": {"retry": {"x-dead-letter-exchange": ""}, "fixed": to_queue("a")}});

@@ -359,6 +359,10 @@ impl Messages<'_> {
             .as_ref()
             .and_then(Declaration::exchange_for_own_keys);
         match (publication.exchange(), next) {
+            ("", Some(_)) if !self.identity().role.gives(Right::Operate) => {
+                self.check_keys_as_queues(publication, to)?;
+                self.check_keys_of_message(publication, to)
+            }
             ("", _) | (_, Some("")) => self.check_keys_as_queues(publication, to),
             (_, Some(name)) if !self.identity().role.gives(Right::Operate) => {
                 let exchange = ExchangeName::new(name).map_err(|_| internal())?;

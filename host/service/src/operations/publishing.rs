@@ -120,6 +120,16 @@ impl Session {
             self.require(Right::Put, queue)
                 .inspect_err(|it| failed(self, queue.as_str(), it.code))?;
         }
+        if is_default
+            && routed.has_copy_keys()
+            && let Some(sent) = &routed.publish().options.amqp
+        {
+            // Each copy keeps all the keys, even those that name no queue.
+            for queue in routed.queues() {
+                self.check_keys_of_message(sent, queue)
+                    .inspect_err(|it| failed(self, queue.as_str(), it.code))?;
+            }
+        }
         if let Some(key) = &routed.publish().options.idempotency_key {
             self.check_key_reuse_of_copies(routed, key)
                 .inspect_err(|it| failed(self, destination(routed.publish()), it.code))?;

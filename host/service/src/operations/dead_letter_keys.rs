@@ -1,0 +1,95 @@
+//! Keeps a caller from choosing a dead letter's routing key on an exchange that it may not use.
+//!
+//! A queue without `x-dead-letter-routing-key` dead-letters each message with the message's own
+//! routing keys. No caller is known by then, so the rights are checked when the keys are chosen.
+
+use oncue_access::identity::{ExchangeRight, Right};
+use oncue_core::amqp::Publication;
+use oncue_core::code::Code;
+use oncue_core::exchange::ExchangeName;
+use oncue_core::names::QueueName;
+use oncue_manager::ApiError;
+
+use crate::error::Result;
+use crate::session::Session;
+
+impl Session {
+    /// Checks that the caller may bind `queue`, which lets the publishers of the source exchange
+    /// choose the routing keys of the queue's dead letters.
+    pub(super) fn check_keys_of_binding(&self, queue: &QueueName) -> Result<()> {
+        let Some(right) = self.missing_right_to_choose_keys(queue) else {
+            return Ok(());
+        };
+        let text = format!(
+            "token \"{token}\" lacks the right {right}. Binding queue \"{queue}\" needs that \
+             right, because the queue dead-letters each message with the routing key that its \
+             publisher chose. Use a new queue with x-dead-letter-routing-key, or ask an \
+             administrator to add the binding",
+            token = self.identity().name
+        );
+        Err(ApiError::new(Code::NotPermitted, text))
+    }
+
+    /// Checks that the caller may store a message with the routing keys of `sent` on `queue`. The
+    /// queue's own name is always allowed.
+    ///
+    /// This does not check a queue that dead-letters to the default exchange. There, the caller
+    /// needs the `put` right on each queue that a key names.
+    #[cold]
+    pub(super) fn check_keys_of_message(
+        &self,
+        sent: &Publication,
+        queue: &QueueName,
+    ) -> Result<()> {
+        let local = self.without_own_manager(queue);
+        let declaration = self.handle().declared().declaration(&local);
+        if declaration.is_some_and(|it| it.exchange_for_own_keys() == Some("")) {
+            return Ok(());
+        }
+        let Some(right) = self.missing_right_to_choose_keys(queue) else {
+            return Ok(());
+        };
+        let is_own_name = |key: &String| {
+            QueueName::from_amqp_address(key)
+                .is_some_and(|it| self.without_own_manager(&it) == local)
+        };
+        if sent.all_routing_keys().iter().all(is_own_name) {
+            return Ok(());
+        }
+        // The error must not name the key, because it could come from the `BCC` header.
+        let text = format!(
+            "token \"{token}\" lacks the right {right}. The message needs that right, because its \
+             routing key, CC or BCC header has a key other than the queue's name, and the queue \
+             would dead-letter the message with that key. Send a separate message to each queue, \
+             or ask an administrator to grant the right",
+            token = self.identity().name
+        );
+        Err(ApiError::new(Code::NotPermitted, text))
+    }
+
+    /// Describes the right that the caller lacks to choose the routing keys of the dead letters of
+    /// `queue`. Returns `None` if it lacks none, or if those keys are not used.
+    fn missing_right_to_choose_keys(&self, queue: &QueueName) -> Option<&'static str> {
+        // A caller that may put to every queue can reach no further queue.
+        if self.require_everywhere(Right::Put).is_ok() {
+            return None;
+        }
+        let local = self.without_own_manager(queue);
+        let declaration = self.handle().declared().declaration(&local)?;
+        let exchange = declaration.exchange_for_own_keys()?;
+        if exchange.is_empty() {
+            return Some("\"put\" on all queues");
+        }
+        let may_publish = ExchangeName::new(exchange)
+            .is_ok_and(|it| self.identity().may_on_exchange(ExchangeRight::Publish, &it));
+        (!may_publish).then_some("\"publish\" on the destination queue's dead-letter exchange")
+    }
+
+    /// Removes the `@MANAGER` suffix from `queue` if it names this queue manager.
+    fn without_own_manager(&self, queue: &QueueName) -> QueueName {
+        match queue.manager() {
+            Some(it) if it.as_str() == self.handle().manager_name() => queue.local(),
+            _ => queue.clone(),
+        }
+    }
+}
