@@ -310,12 +310,12 @@ impl DeadLetter {
     }
 
     /// Hides queue names in the error message and the log, unless `is_visible` returns true for
-    /// them. The name of the queue that the dead letter came from is never hidden.
+    /// them. The queue that the dead letter came from keeps its name, but not its depth and limits.
     #[cold]
     pub fn hide_queues(&mut self, is_visible: &dyn Fn(&QueueName) -> bool) {
         let source = &self.queue;
         for text in std::iter::once(&mut self.detail).chain(&mut self.log_tail) {
-            *text = crate::redact::queues(text, |queue| queue == source || is_visible(queue));
+            *text = crate::redact::dead_letter_text(text, source, is_visible);
         }
     }
 

@@ -21,6 +21,34 @@ pub fn queues(text: &str, is_visible: impl Fn(&QueueName) -> bool) -> String {
     hide_after("queue ", text, &is_hidden)
 }
 
+/// Redacts `text` from a dead-letter record as [`queues`] does, but keeps the name `original`.
+///
+/// The record has that name in a field of its own. The depth and limits of `original` are still
+/// removed unless `is_visible` returns true for it.
+#[must_use]
+pub fn dead_letter_text(
+    text: &str,
+    original: &QueueName,
+    is_visible: &dyn Fn(&QueueName) -> bool,
+) -> String {
+    let text = queues(text, |queue| queue == original || is_visible(queue));
+    if is_visible(original) {
+        return text;
+    }
+    let mut parts = text.split("queue ");
+    let mut shown = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match split_quoted(part) {
+            Some((name, rest)) if name == original.as_str() => {
+                shown.extend(["queue ", &part[..part.len() - rest.len()]]);
+                shown.extend(without_depth(rest));
+            }
+            _ => shown.extend(["queue ", part]),
+        }
+    }
+    shown
+}
+
 /// Hides exchange names in `text`. In each occurrence of `exchange "NAME"`, the name is replaced
 /// with a placeholder unless `is_visible` returns `true` for it.
 #[must_use]
@@ -52,11 +80,15 @@ fn hide_after(label: &str, text: &str, is_hidden: &dyn Fn(&str) -> bool) -> Stri
 /// Returns two pieces for the caller to concatenate. For example, `" is full (9 of 9 messages);
 /// retry"` gives `[" is full", "; retry"]`.
 fn without_depth(text: &str) -> [&str; 2] {
-    if let Some(limit) = text.strip_prefix(" accepts at most ") {
-        return [
-            " accepts fewer",
-            limit.trim_start_matches(|c: char| c.is_ascii_digit()),
-        ];
+    let size_phrases = [
+        " accepts at most ",
+        " was declared with an x-max-length-bytes of ",
+    ];
+    if let Some(limit) = size_phrases.iter().find_map(|it| text.strip_prefix(*it)) {
+        let rest = limit.trim_start_matches(|c: char| c.is_ascii_digit());
+        let units = [" bytes", " byte", " KiB", " MiB", " GiB", " TiB"];
+        let after_unit = units.iter().find_map(|it| rest.strip_prefix(*it));
+        return [" accepts fewer", after_unit.unwrap_or(rest)];
     }
     let phrases = [" is full (", ", which is full (", " is too full for "];
     let is_full = phrases.iter().any(|it| text.starts_with(it));
@@ -92,6 +124,30 @@ mod tests {
     fn the_size_limit_of_a_hidden_queue_is_removed() {
         let shown = queues(r#"queue "b" accepts at most 20; raise it"#, |_| false);
         assert_eq!(shown, "queue (hidden) accepts fewer; raise it");
+    }
+
+    #[test]
+    fn a_declared_byte_limit_of_a_hidden_queue_is_removed() {
+        let text = r#"queue "b" was declared with an x-max-length-bytes of 20; send less"#;
+        let shown = queues(text, |_| false);
+        assert_eq!(shown, "queue (hidden) accepts fewer; send less");
+    }
+
+    #[test]
+    fn a_dead_letter_shows_no_limit_of_a_hidden_original_queue() {
+        use crate::message::{DeadLetter, DeadLetterReason};
+
+        let text = r#"routed to queue "b", which is full (20 messages); drain it"#;
+        let shown = |is_visible: bool| {
+            let (reason, now) = (DeadLetterReason::Undeliverable, crate::time::Timestamp(0));
+            let queue = QueueName::new("b").expect("a name");
+            let mut record = DeadLetter::of_channel(reason, queue, text.to_owned(), now);
+            record.hide_queues(&|_| is_visible);
+            record.detail.clone()
+        };
+        assert_eq!(shown(true), text);
+        let redacted = r#"routed to queue "b", which is full; drain it"#;
+        assert_eq!(shown(false), redacted);
     }
 
     #[test]

@@ -169,10 +169,9 @@ impl Manager {
                     "a queue is paused, because its definition is missing from the store. Define \
                      the queue again, then resume it. If an AMQP client declares it with arguments \
                      or auto-delete, the client must recreate it instead: (1) Stop the publishers, \
-                     and have an administrator list the queue's bindings, because deletion removes \
-                     bindings that you may not see. (2) Resume, drain and delete the queue. (3) \
-                     Let the client declare the queue again. (4) Have the administrator restore \
-                     the bindings");
+                     and list the queue's bindings with \"oncue exchange bindings\", because \
+                     deletion also removes them. (2) Resume, drain and delete the queue. (3) Let \
+                     the client declare the queue again. (4) Restore the bindings");
                 row.paused = true;
             }
             self.recover_queue(queue, row, None, counts);

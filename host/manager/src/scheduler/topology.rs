@@ -86,8 +86,8 @@ impl NewDeclarations {
             faults.extend(checked.err().map(|it| {
                 let reason = format!(
                     "the queue already exists with a different {argument} ({it}). Use a new name, \
-                     or replace the queue. Deletion removes bindings that you may not see, so have \
-                     an administrator list them first and restore them afterwards. To replace it, \
+                     or replace the queue. Deletion also removes the bindings, so list them first \
+                     with \"oncue exchange bindings\" and restore them afterwards. To replace it, \
                      stop its publishers, drain and delete the queue, and apply the file again",
                     argument = it.argument
                 );

@@ -156,7 +156,8 @@ impl Definitions<'_> {
     /// queue separately.
     ///
     /// Deleting a queue with a `target` or `home` attribute requires `define` on all queues. This
-    /// also fails if the deletion could expose messages that the client may not read.
+    /// also fails if the deletion could expose messages that the client may not read, or would
+    /// remove a binding that it may not see.
     pub(super) async fn check_deletion(self, queue: &QueueName) -> Result<()> {
         // Deleting resets every attribute, and these two affect more than this queue.
         if let Ok(view) = self.handle().queues().get(queue.clone()).await
@@ -165,6 +166,7 @@ impl Definitions<'_> {
             self.require_everywhere(Right::Define)?;
         }
         self.check_queue_change(queue)?;
+        self.check_bindings_of_queue(queue)?;
         self.check_fallback_of_deletion(queue)
     }
 
@@ -295,6 +297,7 @@ impl Definitions<'_> {
                 && let Some(declaration) = topology.declared.get(queue)
             {
                 self.check_binding(binding)?;
+                self.check_keys_of_binding(queue)?;
                 let can_refuse = declaration.arguments.rejects_publishes()
                     || restricted.contains(queue)
                     || self.handle().declared().can_refuse_copies(queue) == Some(true);

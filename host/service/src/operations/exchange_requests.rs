@@ -7,7 +7,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::{Raw, cut_text};
 use oncue_core::exchange::{Binding, Destination, ExchangeKind, ExchangeName, RoutingError};
 use oncue_manager::ApiError;
-use oncue_manager::contract::routing::{NON_DURABLE_EXCHANGE, Publish, Published};
+use oncue_manager::contract::routing::{Publish, Published};
 
 use super::Exchanges;
 use crate::error::{Result, internal};
@@ -17,8 +17,7 @@ impl Exchanges<'_> {
     /// whether it was created.
     ///
     /// # Errors
-    /// Returns `exchange-mismatch` if the exchange exists and is non-durable, unless `patch`
-    /// confirms that with `durable: false`.
+    /// Returns `exchange-mismatch` if `patch` changes the type or the flag `durable`.
     pub async fn patch(self, name: &ExchangeName, patch: &Raw) -> Result<(ExchangeView, bool)> {
         self.require_on_exchange(ExchangeRight::Define, name)?;
         let current = self.show(name).ok();
@@ -27,12 +26,6 @@ impl Exchanges<'_> {
             let what = format!("exchange \"{name}\" is not valid");
             ApiError::with_faults(Code::InvalidDefinition, what, faults)
         })?;
-        let accepts_non_durable = matches!(patch.get("durable"), Some(Raw::Boolean(false)));
-        if !accepts_non_durable && current.as_ref().is_some_and(|it| !it.durable) {
-            let text =
-                format!("exchange \"{name}\" cannot be defined, because {NON_DURABLE_EXCHANGE}");
-            return Err(ApiError::new(Code::ExchangeMismatch, text));
-        }
         self.define(name.clone(), attributes.definition, attributes.subscribers)
             .await?;
         Ok((self.show(name)?, current.is_none()))
@@ -79,22 +72,17 @@ impl Exchanges<'_> {
     }
 
     fn durability_warning(self, binding: &Binding) -> Option<String> {
-        let if_non_durable = |name: &ExchangeName| {
-            let view = self.handle().exchanges().get(name).ok()?;
-            (!view.durable).then(|| format!("exchange \"{name}\""))
+        let Destination::Queue(queue) = &binding.destination else {
+            return None;
         };
-        let end = if_non_durable(&binding.source).or_else(|| match &binding.destination {
-            Destination::Exchange(name) => if_non_durable(name),
-            Destination::Queue(queue) => {
-                let declaration = self.handle().declared().declaration(queue)?;
-                (!declaration.durable).then(|| format!("queue \"{queue}\""))
-            }
-        })?;
-        Some(format!(
-            "the binding is temporary, because {end} is not durable. The binding will not survive \
-             a restart or failover. To keep the binding, make its source and its destination \
-             durable"
-        ))
+        let declaration = self.handle().declared().declaration(queue)?;
+        (!declaration.durable).then(|| {
+            format!(
+                "the binding is temporary, because queue \"{queue}\" is not durable. The binding \
+                 will not survive a restart or failover. To keep the binding, make the queue \
+                 durable"
+            )
+        })
     }
 
     /// Deletes an exchange that must exist. With `force`, its bindings are deleted too.

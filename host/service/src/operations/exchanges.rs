@@ -140,6 +140,7 @@ impl Exchanges<'_> {
     pub async fn delete(self, name: &ExchangeName, if_unused: bool) -> Result<bool> {
         let rights = self.require_on_exchange(ExchangeRight::Define, name);
         let rights = rights.and_then(|()| self.check_exchange_change(name));
+        let rights = rights.and_then(|()| self.check_bindings_of_exchange(name, if_unused));
         let name = name.clone();
         let change = RoutingChange::Delete { name, if_unused };
         self.change(DeleteExchange, change, rights).await
@@ -178,8 +179,8 @@ impl Exchanges<'_> {
     ///
     /// - If the destination can reject messages, the client needs `publish` or `define-exchange` on
     ///   the source exchange and on those upstream of it.
-    /// - If the destination can dead-letter messages to any queue, the client needs `put` on all
-    ///   queues.
+    /// - If the destination dead-letters messages with their own routing keys, the client needs
+    ///   `publish` on the dead-letter exchange, or `put` on all queues.
     pub async fn bind(self, binding: Binding) -> Result<bool> {
         // An existing binding needs no additional rights, because clients redeclare all their
         // bindings at startup, including those that a more privileged token added.
@@ -332,20 +333,7 @@ impl Session {
         let can_refuse = match &binding.destination {
             // A missing queue could be defined before the binding is added.
             Destination::Queue(queue) => {
-                // The publisher's routing key chooses the queue that gets such a dead letter.
-                let declaration = self.handle().declared().declaration(queue);
-                if declaration.is_some_and(|it| it.exchange_for_own_keys() == Some(""))
-                    && self.require_everywhere(Right::Put).is_err()
-                {
-                    let text = format!(
-                        "token \"{}\" lacks the right \"put\" on all queues. Binding queue \
-                         \"{queue}\" needs that right, because the queue dead-letters each message \
-                         to whichever queue its routing key names. Use a new queue with \
-                         x-dead-letter-routing-key, or ask an administrator to add the binding",
-                        self.identity().name
-                    );
-                    return Err(ApiError::new(Code::NotPermitted, text));
-                }
+                self.check_keys_of_binding(queue)?;
                 self.handle().declared().can_refuse_copies(queue) != Some(false)
             }
             // A rejecting queue can be bound to the destination at any time, even concurrently.

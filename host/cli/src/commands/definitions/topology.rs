@@ -48,7 +48,7 @@ pub(super) fn declaration_of(queue: &Value) -> Option<Value> {
     Some(json!(raw))
 }
 
-/// Fetches the host's durable exchanges, queue declarations and bindings for an export. Anything
+/// Fetches the host's exchanges, durable queue declarations and bindings for an export. Anything
 /// left out is counted in `omitted`.
 ///
 /// `defined` must list all of the host's non-temporary queues. A binding to a local queue is
@@ -61,11 +61,11 @@ pub(super) fn fetch(
     let mut exchanges = Map::new();
     for view in list(context, "exchanges")? {
         let name = view["name"].as_str().unwrap_or_default();
-        omitted.non_durable_exchanges += u64::from(view["durable"] == false);
         let is_built_in = name.is_empty() || name.starts_with("amq.");
-        if view["durable"] == true && (!is_built_in || !items(&view["subscribers"]).is_empty()) {
+        if !is_built_in || !items(&view["subscribers"]).is_empty() {
             let fields = [
                 "type",
+                "durable",
                 "auto-delete",
                 "internal",
                 "alternate",
@@ -115,18 +115,16 @@ pub(super) fn fetch(
 /// importing a RabbitMQ export does not erase them. An alternate exchange that `topology` already
 /// names is kept.
 ///
-/// Also returns the names of the host's durable exchanges.
+/// Also returns the names of the host's exchanges.
 pub(super) fn keep_additions(
     context: &Context,
     topology: &mut Topology,
 ) -> Result<BTreeSet<String>, Failure> {
     // `subscribers` lists the plugins that may bind their queues to an exchange, so erasing it
     // would remove their bindings. Erasing the alternate exchange would drop unroutable messages.
-    let mut durable = BTreeSet::new();
+    let mut names = BTreeSet::new();
     for view in list(context, "exchanges")? {
-        if view["durable"] == true {
-            durable.extend(view["name"].as_str().map(str::to_owned));
-        }
+        names.extend(view["name"].as_str().map(str::to_owned));
         if let Some(exchange) = topology
             .exchanges
             .get_mut(view["name"].as_str().unwrap_or_default())
@@ -139,7 +137,7 @@ pub(super) fn keep_additions(
             }
         }
     }
-    Ok(durable)
+    Ok(names)
 }
 
 /// Warns about AMQP queue declarations in a definitions file that have no effect. A declaration has
@@ -157,9 +155,9 @@ pub(super) fn warn_of_defined_queues(context: &Context, topology: &Topology) {
             context.screen.warn_incomplete(&format!(
                 "queue \"{name}\" already exists, defined by an operator or a manifest, so it \
                  keeps its attributes and does not behave like the RabbitMQ queue in the file. You \
-                 can replace it. Deletion removes bindings that you may not see, so have an \
-                 administrator list them first and restore them afterwards. To replace it, stop \
-                 the queue's publishers, drain and delete the queue, and apply the file again"
+                 can replace it. Deletion also removes the bindings, so list them first with \
+                 \"oncue exchange bindings\" and restore them afterwards. To replace it, stop the \
+                 queue's publishers, drain and delete the queue, and apply the file again"
             ));
         }
     }

@@ -10,8 +10,8 @@ use crate::scheduler::catalog::Catalog;
 /// The error text shown when an operator tries to configure a queue that an AMQP client declared as
 /// non-durable or exclusive.
 const NON_DURABLE: &str = "a client declared the queue as non-durable or exclusive, so a restart \
-    deletes this queue and its messages. Deletion removes bindings that you may not see, so have \
-    an administrator list them first and restore them afterwards. To make the queue permanent, \
+    deletes this queue and its messages. Deletion also removes the bindings, so list them first \
+    with \"oncue exchange bindings\" and restore them afterwards. To make the queue permanent, \
     stop its publishers, then drain and delete the queue. Then define it again (with trigger=none, \
     unless a handler serves it), and have the client declare it as durable";
 
@@ -94,8 +94,8 @@ pub(crate) fn limit_faults(
     let mut refuse = |attribute: &str, argument: &str, limit: u64| {
         let message = format!(
             "cannot raise the limit {argument}={limit} that an AMQP client set when it declared \
-             the queue. Use a new queue, or replace this one. Deletion removes bindings that you \
-             may not see, so have an administrator list them first and restore them afterwards. To \
+             the queue. Use a new queue, or replace this one. Deletion also removes the bindings, \
+             so list them first with \"oncue exchange bindings\" and restore them afterwards. To \
              replace it, stop its publishers, then drain and delete the queue. Next, declare it \
              with a higher {argument}"
         );

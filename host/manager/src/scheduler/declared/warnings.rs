@@ -16,8 +16,8 @@ pub(crate) fn declaration_warnings(entry: &QueueEntry, declaration: &Declaration
     let mut warn = |problem: String, fix: &str| {
         warnings.push(format!(
             "a client declared queue \"{queue}\" {problem}. To change that, use a new queue or \
-             replace this one. Deletion removes bindings that you may not see, so have an \
-             administrator list them first and restore them afterwards. To replace it, stop its \
+             replace this one. Deletion also removes the bindings, so list them first with \
+             \"oncue exchange bindings\" and restore them afterwards. To replace it, stop its \
              publishers, then drain and delete the queue. Finally, declare it {fix}"
         ));
     };

@@ -25,8 +25,8 @@ use crate::scheduler::targets::Targets;
 /// could discard the moved messages.
 const WOULD_DISCARD: &str = "the destination queue could lose messages. Unlike the source queue, \
     it was declared by an AMQP client or a definitions file, so it would discard some messages, \
-    such as rejected ones. Replace that queue. Deletion removes bindings that you may not see, so \
-    have an administrator list them first and restore them afterwards. Delete the destination's \
+    such as rejected ones. Replace that queue. Deletion also removes the bindings, so list them \
+    first with \"oncue exchange bindings\" and restore them afterwards. Delete the destination's \
     queue, then create it with \"oncue queue define\"";
 
 /// Returns the error text for a manager that tries to continue a queue move that has already
@@ -288,9 +288,9 @@ fn stopped_return_channel(catalog: &Catalog, from: &ManagerName) -> Option<Strin
 /// Returns the refusal for a destination queue that must be replaced before it can receive a move.
 fn replacement_advice(reason: &str, from: &ManagerName) -> String {
     format!(
-        "{reason}. Replace that queue. Deletion removes bindings that you may not see, so have an \
-         administrator list them first and restore them afterwards. Drain and delete the queue, \
-         then recreate it without those options to match the source queue. Then set its home to \
+        "{reason}. Replace that queue. Deletion also removes the bindings, so list them first with \
+         \"oncue exchange bindings\" and restore them afterwards. Drain and delete the queue, then \
+         recreate it without those options to match the source queue. Then set its home to \
          \"{from}\", which stores the queue until it has moved"
     )
 }

@@ -176,18 +176,7 @@ impl Capture {
         let OutputRoom { queue, most } = &*self.room;
         let size = (kept.len() + bytes.len()) as u64;
         if size > *most {
-            let most = match format_bytes(*most) {
-                with_unit if with_unit.contains(' ') => with_unit,
-                _ => number_of(*most, "byte"),
-            };
-            return Err(Stop::limit(
-                Outcome::OutputLimit,
-                format!(
-                    "wrote more than {most} to standard output, which becomes one message, but \
-                     queue \"{queue}\" accepts at most {most} per message; write less or raise the \
-                     queue's max-message-length"
-                ),
-            ));
+            return Err(Stop::limit(Outcome::OutputLimit, too_long(queue, *most)));
         }
         kept.extend_from_slice(bytes);
         Ok(())
@@ -250,6 +239,21 @@ impl AsyncWrite for Capture {
     }
 }
 
+/// Returns the error message for standard output that exceeds `most`, the size limit of `queue`.
+///
+/// The limit must appear only after `queue "NAME" accepts at most`, where redaction looks for it.
+fn too_long(queue: &QueueName, most: u64) -> String {
+    let most = match format_bytes(most) {
+        with_unit if with_unit.contains(' ') => with_unit,
+        _ => number_of(most, "byte"),
+    };
+    format!(
+        "wrote too many bytes to standard output, which becomes one message. The output queue \
+         \"{queue}\" accepts at most {most} per message; write less or raise the queue's \
+         max-message-length"
+    )
+}
+
 /// Returns the heading under which a failed handler's standard output is logged. It says that the
 /// `size` bytes of output were not sent to `queue`.
 ///
@@ -267,7 +271,17 @@ mod tests {
     use oncue_core::names::QueueName;
     use oncue_core::redact;
 
-    use super::heading;
+    use super::{heading, too_long};
+
+    #[test]
+    fn the_size_limit_of_a_hidden_output_queue_is_redacted() {
+        let queue = QueueName::new("payroll").expect("a name");
+        let shown = |most| redact::queues(&too_long(&queue, most), |_| false);
+        for most in [1, 20, 12_345, 256 << 10] {
+            assert_eq!(shown(most), shown(4 << 20));
+        }
+        assert!(too_long(&queue, 256 << 10).contains("256 KiB"));
+    }
 
     #[test]
     fn the_output_queue_can_be_hidden_in_the_log() {
