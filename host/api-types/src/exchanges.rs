@@ -16,7 +16,7 @@ api_types! {
         /// How bindings are matched: `direct`, `fanout`, `topic` or `headers`.
         #[serde(rename = "type")]
         pub kind: ExchangeKind as String,
-        /// Whether the exchange survives a restart.
+        /// The flag `durable` that AMQP clients must declare. Every exchange survives a restart.
         pub durable: bool,
         /// Whether the exchange is deleted when the last binding from it is removed.
         pub auto_delete: bool,
@@ -67,8 +67,8 @@ api_types! {
         /// What the binding matches, and where it passes messages.
         #[serde(flatten)]
         pub rule: BindingRule,
-        /// Whether the binding survives a restart. This requires both its source exchange and its
-        /// destination to be durable.
+        /// Whether the binding survives a restart. It does unless it leads to a non-durable or
+        /// exclusive queue.
         pub durable: bool,
         /// The plugin whose manifest created the binding, if any.
         pub plugin: Option<PluginName> as Option<String>,

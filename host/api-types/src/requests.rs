@@ -121,7 +121,8 @@ pub struct ExchangeRequest {
     /// How bindings are matched: `direct`, `fanout`, `topic` or `headers`.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// Whether the exchange survives a restart. Defaults to true.
+    /// The flag `durable` that AMQP clients must declare. Defaults to true. Every exchange survives
+    /// a restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub durable: Option<bool>,
     /// Whether the exchange is deleted when the last binding from it is removed.

@@ -47,7 +47,7 @@ fn declared_queues_keep_their_rules_with_consumers_and_across_a_crash() {
     assert_eq!(client.drain("results"), ["before the crash"]);
     assert_eq!(client.ready("delay"), 0);
     until("the missing alternate is logged", || {
-        host.log().contains("Declare the alternate as durable")
+        host.log().contains("is missing its alternate")
     });
 }
 

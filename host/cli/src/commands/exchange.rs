@@ -71,7 +71,7 @@ fn exchanges(exchanges: &[ExchangeView]) -> Table {
     let mut table = Table::new(&titles);
     for it in exchanges {
         let flags = [
-            (!it.durable, "transient"),
+            (!it.durable, "non-durable"),
             (it.auto_delete, "auto-delete"),
             (it.internal, "internal"),
         ];

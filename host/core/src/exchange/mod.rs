@@ -91,7 +91,7 @@ impl FromStr for ExchangeKind {
 #[serde(rename_all = "kebab-case")]
 pub struct ExchangeDefinition {
     pub kind: ExchangeKind,
-    /// Whether the exchange survives a restart.
+    /// The AMQP flag `durable`. As on RabbitMQ 4.2, the exchange survives a restart either way.
     pub durable: bool,
     /// Whether the exchange is deleted when the last binding from it is removed.
     pub auto_delete: bool,

@@ -94,8 +94,9 @@ impl Edits {
         self.exchanges.is_empty() && self.bindings.is_empty()
     }
 
-    /// Returns whether applying these edits to `table` would add, change or remove a durable
-    /// exchange or binding.
+    /// Returns whether applying these edits to `table` would add, change or remove a stored
+    /// binding, or an exchange that is not temporary. A temporary exchange is both non-durable and
+    /// auto-delete.
     #[must_use]
     pub fn is_durable(&self, table: &ExchangeTable) -> bool {
         let mut exchanges = self
@@ -104,7 +105,8 @@ impl Edits {
             .flat_map(|(name, new)| new.iter().chain(table.get(name).map(|old| &old.entry)));
         let bindings = self.bindings.iter();
         let mut bindings = bindings.flat_map(|(it, new)| new.iter().chain(table.binding(it)));
-        exchanges.any(|it| it.definition.durable) || bindings.any(|it| it.row.is_some())
+        exchanges.any(|it| it.definition.durable || !it.definition.auto_delete)
+            || bindings.any(|it| it.row.is_some())
     }
 }
 
@@ -299,12 +301,11 @@ impl<'a> Plan<'a> {
             found.ok_or_else(|| RoutingError::Unknown(name.clone()))
         };
         let source = find(&binding.source)?;
-        let is_destination_durable = match &binding.destination {
+        let is_stored = match &binding.destination {
             Destination::Queue(_) => is_queue_durable,
-            Destination::Exchange(name) => find(name)?.durable,
+            Destination::Exchange(name) => find(name).map(|_| true)?,
         };
         check_binding(binding, source.kind)?;
-        let is_stored = source.durable && is_destination_durable;
         if let Some(known) = self.binding(binding) {
             // A binding that a caller asked for must outlive the manifest that also lists it.
             if matches!(known.creator, Creator::Manifest(_)) && known.creator != *creator {

@@ -31,10 +31,10 @@ pub enum Impact {
     /// The change has no effect, because the exchanges and bindings are already in the requested
     /// state.
     Nothing,
-    /// The change affects only objects that do not survive a restart.
+    /// The change affects only bindings to non-durable queues, and exchanges that are both
+    /// non-durable and auto-delete.
     Transient,
-    /// The change affects exchanges or bindings that survive a restart, so it must be written to
-    /// the store.
+    /// The change affects other exchanges or bindings.
     Durable,
 }
 

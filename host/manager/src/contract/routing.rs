@@ -22,13 +22,11 @@ pub const MAX_FAN_OUT: usize = 10_000;
 /// The maximum total size of the copies of a message that reaches several queues, in bytes.
 pub const MAX_FAN_OUT_BYTES: u64 = 256 << 20;
 
-/// The error text for an operator who tries to define an exchange that a client has already
-/// declared as non-durable. The text includes the fix.
-pub const NON_DURABLE_EXCHANGE: &str = "it already exists as a non-durable exchange that an AMQP \
-    client declared. A restart deletes the exchange and its bindings. Use a new name, or replace \
-    the exchange. Deletion removes bindings that you may not see, so have an administrator list \
-    them first and restore them afterwards. To replace it, stop its publishers and delete it. Then \
-    define it again, and have the client declare it as durable";
+/// The error text for a definitions file that defines an exchange as durable, which is the default,
+/// although a client has declared it as non-durable. The text includes the fix.
+pub const NON_DURABLE_EXCHANGE: &str = "it already exists as a non-durable exchange, and its \
+    clients must keep declaring it that way. Set durable = false; the exchange and its bindings \
+    to durable queues still survive a restart";
 
 /// A callback that takes an access token's name and an exchange. It returns true if the token
 /// exists but has no permission to publish to the exchange or to define it.
@@ -71,6 +69,8 @@ pub struct Routed {
     /// Whether the exchange had an alternate exchange, its fallback for unroutable messages, when
     /// this message was routed.
     pub(crate) has_alternate: bool,
+    /// Whether the message has additional routing keys in its `CC` or `BCC` header.
+    pub(crate) has_copy_keys: bool,
     /// For a publish in a transaction, the number of non-exclusive queues that the message was
     /// routed to. `None` outside a transaction.
     ///
@@ -99,6 +99,12 @@ impl Routed {
     #[must_use]
     pub fn queues(&self) -> &[QueueName] {
         &self.queues
+    }
+
+    /// Returns whether the message has additional routing keys in its `CC` or `BCC` header.
+    #[must_use]
+    pub fn has_copy_keys(&self) -> bool {
+        self.has_copy_keys
     }
 
     /// Returns the memory that the list of destinations takes, in bytes.

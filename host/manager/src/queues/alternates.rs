@@ -1,7 +1,7 @@
 //! Reports messages that were meant for an alternate exchange which cannot keep them.
 //!
-//! As on RabbitMQ, such a publish succeeds. The usual cause is a restart, which removes a
-//! non-durable alternate or its non-durable queue while the durable exchange stays.
+//! As on RabbitMQ, such a publish succeeds. The usual cause is a restart, which removes the
+//! alternate's non-durable queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 

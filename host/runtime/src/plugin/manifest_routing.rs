@@ -74,12 +74,6 @@ fn exchange(
         vec![Fault { path, message }]
     })?;
     let mut attributes = ExchangeAttributes::parse(raw, None)?;
-    // Plugins load one at a time, so the exchange would return before its subscribers' bindings.
-    if !attributes.definition.durable {
-        let message = "is false, but a manifest's exchange must be durable; remove the attribute. \
-                       Subscribers of a non-durable exchange would miss messages after a restart";
-        return Err(vec![Fault::new("durable", message)]);
-    }
     let admits = |pattern: &Pattern| pattern.matches_text(plugin.as_str());
     if !attributes.subscribers.iter().any(admits) {
         attributes.subscribers.extend(Pattern::new(plugin.as_str()));
@@ -120,12 +114,12 @@ mod tests {
     use crate::plugin::manifest::parse;
 
     #[test]
-    fn an_exchange_must_be_durable() {
+    fn an_exchange_may_be_non_durable() {
         let plugin = PluginName::new("orders").expect("a name");
         for durable in [true, false] {
             let text = format!("[exchange.x]\ntype = \"topic\"\ndurable = {durable}\n");
             let manifest = parse(text.as_bytes(), "orders.toml", &plugin);
-            assert_eq!(manifest.definitions.is_ok(), durable);
+            assert!(manifest.definitions.is_ok());
         }
     }
 }

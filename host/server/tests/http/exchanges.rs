@@ -381,29 +381,31 @@ async fn the_console_draws_bindings_and_shows_a_route() {
 }
 
 #[tokio::test]
-async fn a_non_durable_exchange_is_not_defined_and_its_bindings_get_a_warning() {
+async fn a_non_durable_exchange_keeps_its_flag_and_only_ignored_filters_get_a_warning() {
     let server = server().await;
     let path = "/v1/exchanges/brief";
     let transient = json!({"type": "fanout", "durable": false});
     for status in [201, 200] {
         server.json("PUT", path, transient.clone()).await.is(status);
     }
-    let defined = server.json("PUT", path, json!({"type": "fanout"})).await;
+    let patch = json!({"subscribers": ["billing"]});
+    let altered = server.json("PUT", path, patch).await;
+    assert_eq!(altered.is(200).json()["durable"], false);
+    let defined = server.json("PUT", path, json!({"durable": true})).await;
     defined.problem(409, "exchange-mismatch");
     let set = json!({"exchange": {"brief": {"type": "fanout"}}});
     let applied = server.json("POST", "/v1/definitions", set).await;
-    assert!(String::from_utf8_lossy(&applied.body).contains("delete it. Then define it"));
+    assert!(String::from_utf8_lossy(&applied.body).contains("Set durable = false"));
 
-    for (binding, is_temporary) in [
-        (json!({"exchange": "brief", "queue": "billing"}), true),
-        (json!({"exchange": "events", "to-exchange": "brief"}), true),
-        (json!({"exchange": "events", "queue": "archive"}), false),
+    for binding in [
+        json!({"exchange": "brief", "queue": "billing"}),
+        json!({"exchange": "events", "to-exchange": "brief"}),
+        json!({"exchange": "events", "queue": "archive"}),
     ] {
         let answer = server.json("POST", "/v1/bindings", binding).await;
         let answer = answer.is(200).json();
         let warning = answer["warning"].as_str().unwrap_or_default();
-        let is_warned = warning.contains("exchange \"brief\" is not durable");
-        assert_eq!(is_warned, is_temporary, "{answer}");
+        assert!(!warning.contains("temporary"), "{answer}");
     }
     for (kind, is_ignored) in [("fanout", true), ("headers", true), ("topic", false)] {
         let binding = json!({"exchange": format!("amq.{kind}"), "queue": "archive", "key": "eu"});

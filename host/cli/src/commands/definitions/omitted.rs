@@ -1,4 +1,4 @@
-//! Reports the queues, exchanges and bindings that `export` leaves out.
+//! Reports the queues and bindings that `export` leaves out.
 
 use oncue_terminal::render::time::number_of;
 use oncue_terminal::render::values::plain;
@@ -9,16 +9,15 @@ use super::Context;
 /// The maximum number of queues named in the warning about queues that an export leaves out.
 const NAMED: usize = 5;
 
-/// A summary of the queues, exchanges and bindings that were left out when the host's definitions
-/// were exported.
+/// A summary of the queues and bindings that were left out when the host's definitions were
+/// exported.
 #[derive(Default)]
 pub(super) struct Omitted {
     /// The durable queues whose names the host generated. `apply` cannot create them, because such
     /// names are reserved.
     server_named: Vec<String>,
     non_durable_queues: u64,
-    pub(super) non_durable_exchanges: u64,
-    /// The number of bindings from or to an omitted queue or exchange.
+    /// The number of bindings to an omitted queue.
     pub(super) dependent_bindings: u64,
     pub(super) manifest_bindings: u64,
 }
@@ -52,7 +51,6 @@ impl Omitted {
         }
         let counts = [
             (self.non_durable_queues, "non-durable or exclusive queue"),
-            (self.non_durable_exchanges, "non-durable exchange"),
             (self.dependent_bindings, "dependent binding"),
             (self.manifest_bindings, "manifest binding"),
         ];

@@ -212,13 +212,11 @@ fn problem(shared: &ManagerState, plugin: &PluginName, routing: &PluginRouting) 
 }
 
 /// Compares the existing exchange `current` with the exchange that a plugin's manifest asks for.
-/// Describes the first unmet requirement, such as "it is not durable", or returns `None` if all are
-/// met.
+/// Describes the first unmet requirement, such as "it is not internal", or returns `None` if all
+/// are met.
 fn unmet_attribute(current: &ExchangeDefinition, wanted: &ExchangeDefinition) -> Option<String> {
     if current.kind != wanted.kind {
         Some(format!("it is a {kind} exchange", kind = current.kind))
-    } else if wanted.durable && !current.durable {
-        Some("it is not durable".to_owned())
     } else if wanted.internal && !current.internal {
         Some("it is not internal".to_owned())
     } else {

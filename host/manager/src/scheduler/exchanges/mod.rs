@@ -1,5 +1,5 @@
 //! Changes exchanges and bindings. Each change is planned, written, and then applied to the table
-//! that publishers read. A change that affects only transient objects needs no write.
+//! that publishers read. A binding to a non-durable queue usually needs no write.
 
 mod manifests;
 mod rows;
@@ -86,10 +86,11 @@ fn stage_edits(
     if edits.is_empty() {
         return staged;
     }
-    if edits.is_durable(table) {
+    let records = rows::of_edits(table, &edits);
+    if !records.is_empty() {
         cx.shared.mark_for_amqp();
     }
-    staged.unit.records.extend(rows::of_edits(table, &edits));
+    staged.unit.records.extend(records);
     staged.after(move |manager, now| {
         manager.shared.exchanges.write().apply(edits);
         check_all_subscriptions(&mut manager.cx, reloaded.as_ref(), now);

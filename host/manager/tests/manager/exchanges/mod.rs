@@ -3,6 +3,7 @@
 mod alternates;
 mod handlers;
 mod publisher;
+mod restarts;
 
 use oncue_core::amqp::{FieldTable, FieldValue, Properties, Publication, TableRef};
 use oncue_core::code::Code;
@@ -158,19 +159,18 @@ fn cc_and_bcc_add_routing_keys_and_bcc_is_hidden() {
 }
 
 #[test]
-fn only_durable_exchanges_and_bindings_are_written_and_recovered() {
+fn only_bindings_to_durable_queues_are_written_and_recovered() {
     let mut rig = Rig::new();
     rig.define("q", &[("trigger", "none")]);
-    let mut definition = ExchangeDefinition::new(ExchangeKind::Topic);
-    declare(&mut rig, "kept / é", definition.clone());
+    let definition = ExchangeDefinition::new(ExchangeKind::Topic);
+    declare(&mut rig, "kept / é", definition);
     bind(&mut rig, "kept / é", "q", "a.*");
     bind(&mut rig, "kept / é", "q", "removed");
     let removed = RoutingChange::Unbind(binding("kept / é", "q", "removed"));
     assert_eq!(change(&mut rig, removed), Ok(true));
+    let _owner = crate::declared::declare_exclusive(&mut rig, "own");
     let before = rig.memory_commits();
-    definition.durable = false;
-    declare(&mut rig, "transient", definition);
-    bind(&mut rig, "transient", "q", "#");
+    bind(&mut rig, "kept / é", "own", "#");
     assert_eq!(rig.memory_commits(), before);
 
     let mut rig = restarted(rig);
@@ -179,7 +179,7 @@ fn only_durable_exchanges_and_bindings_are_written_and_recovered() {
     let rig = &mut restarted(rig);
     assert_eq!(keys(rig), ["a.*", "b.*"]);
     assert_eq!(publish(rig, message("kept / é", "a.b", "x")).unwrap(), 1);
-    let error = publish(rig, message("transient", "a.b", "x")).unwrap_err();
+    let error = publish(rig, message("absent", "a.b", "x")).unwrap_err();
     assert_eq!(error.code, Code::UnknownExchange);
 }
 
