@@ -34,6 +34,31 @@ fn an_export_reports_what_it_leaves_out() {
     );
 }
 
+#[test]
+fn an_export_includes_a_non_durable_exchange_and_its_bindings() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let mut client = Client::connect(&address);
+    client.declare("q", Kind::Durable).unwrap();
+    let orders = serde_json::json!({"type": "topic", "durable": false});
+    let defined = host.send_json("PUT", "/v1/exchanges/orders", &orders);
+    assert_eq!(defined.json()["durable"], false);
+    client.bind("q", "orders", "order.paid").unwrap();
+    let exported = output(&host, &["export"]);
+    assert_has(&exported, "durable = false");
+    assert_has(&exported, "order.paid");
+}
+
+#[test]
+fn a_binding_to_a_non_durable_queue_gets_a_warning() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let mut client = Client::connect(&address);
+    client.declare("q", Kind::Transient).unwrap();
+    let bound = output(&host, &["exchange", "bind", "amq.fanout", "q"]);
+    assert_has(&bound, "the binding is temporary");
+}
+
 /// Connects a client whose connection has an exclusive queue without a consumer and an auto-delete
 /// queue. Returns the client and the connection's id.
 fn client_with_temporary_queues(host: &Host, address: &str) -> (Client, String) {

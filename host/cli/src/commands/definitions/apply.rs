@@ -43,7 +43,13 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     let Changes { changes } = decode(&answer)?;
     let changed = changes.iter().map(|it| (it.what.clone(), it.name.clone()));
     let changed: BTreeSet<(String, String)> = changed.collect();
+    let is_import = file.skipped.is_some();
     let warn = || {
+        if is_import {
+            for warning in rabbitmq::expiry_warnings(&file.topology) {
+                screen.warn_incomplete(&warning);
+            }
+        }
         topology::warn_of_defined_queues(context, &file.topology);
         if !args.dry_run && !changed.is_empty() {
             warn_of_queues(context, &changed);

@@ -1,4 +1,6 @@
-//! Reports the messages that are lost when a queue is deleted automatically.
+//! Reports the messages and bindings that are lost when a queue is deleted automatically.
+
+use oncue_core::exchange::Destination;
 
 use super::losses::Loss;
 use crate::queues::{ManagerState, QueueState};
@@ -15,6 +17,22 @@ pub(crate) enum DeletionCause {
 }
 
 impl ManagerState {
+    /// Logs a warning if `x-expires` is about to delete a durable queue that has bindings, because
+    /// its publishers may still rely on them.
+    pub(super) fn report_expired_bindings(&self, queue: &QueueState, cause: DeletionCause) {
+        let is_durable = queue.declaration().is_some_and(|it| it.durable);
+        if !is_durable || !matches!(cause, DeletionCause::Expired) {
+            return;
+        }
+        let destination = Destination::Queue(queue.name.clone());
+        let bindings = self.exchanges.read().bindings_to(&destination).count();
+        if bindings > 0 {
+            tracing::warn!(queue = %queue.name, bindings,
+                "deleting a queue and its bindings, because the queue was unused for longer than \
+                 its x-expires; declare it without x-expires to keep it");
+        }
+    }
+
     /// Logs a warning that an automatic deletion is about to destroy a queue's messages. `kept` is
     /// the number of messages that are saved as dead letters instead.
     ///

@@ -32,8 +32,8 @@ impl Import {
             what: "binding".to_owned(),
             name,
             reason: format!(
-                "the file does not define exchange \"{}\"; define it on the host as durable, and \
-                 import the file again",
+                "the file does not define exchange \"{}\"; define it on the host, and import the \
+                 file again",
                 missing.join("\" or \"")
             ),
             pending: Some((binding, missing)),
@@ -70,7 +70,10 @@ impl Import {
         let source = exchange("source")?;
         if source.is_default() {
             // The default exchange reaches every queue without bindings.
-            return Ok(None);
+            let is_implicit = text(entry, "destination_type") != Some("exchange")
+                && text(entry, "routing_key") == text(entry, "destination");
+            let reason = "the default exchange routes only by queue name; bind another exchange";
+            return is_implicit.then_some(None).ok_or_else(|| reason.to_owned());
         }
         let destination = match text(entry, "destination_type") {
             Some("exchange") => Destination::Exchange(exchange("destination")?),

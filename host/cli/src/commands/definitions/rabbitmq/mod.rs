@@ -4,6 +4,7 @@
 //! same reason a policy is not turned into arguments: every redeclaration would then be refused.
 
 mod bindings;
+mod ignored;
 mod policies;
 #[cfg(test)]
 mod tests;
@@ -19,10 +20,14 @@ use oncue_core::exchange::{
 use oncue_core::names::QueueName;
 use serde::Serialize;
 
+pub(super) use self::ignored::expiry_warnings;
 use self::policies::policy_reason;
 
 /// The keys of the lists in a RabbitMQ definitions export that oncue can import.
 const CONVERTED: [&str; 3] = ["exchanges", "queues", "bindings"];
+
+/// The other lists in a RabbitMQ export that can affect routing or retention.
+const OTHER_SECTIONS: [&str; 3] = ["vhosts", "policies", "parameters"];
 
 /// The lists in a RabbitMQ export that have no equivalent in oncue. Each tuple holds the list's
 /// key, the noun for one of its entries, and a hint for the user.
@@ -62,7 +67,7 @@ const FOREIGN: [(&str, &str, &str); 5] = [
 /// them without reporting them.
 const IDENTIFIERS: [&str; 3] = ["internal_cluster_id", "cluster_name", "cluster_tags"];
 
-const NOT_DURABLE: &str = "it is not durable, and only durable queues and exchanges are imported; \
+const NOT_DURABLE: &str = "it is not durable, and only durable queues are imported; \
     make sure that a client declares it and its bindings after connecting";
 
 const NOT_EXPORTED: &str = "the file uses it as a dead-letter or alternate exchange but does not \
@@ -166,7 +171,7 @@ fn check_texts(entry: &Raw, names: &[&str]) -> Result<(), String> {
 
 /// Fails if a section of the file is not a list, because its entries would be silently ignored.
 fn check_lists(file: &Raw) -> Result<(), String> {
-    for name in CONVERTED.into_iter().chain(["vhosts", "policies"]) {
+    for name in CONVERTED.into_iter().chain(OTHER_SECTIONS) {
         if !matches!(file.get(name), None | Some(Raw::Null | Raw::List(_))) {
             return Err(format!(
                 "\"{name}\" is not a JSON array; list its entries in square brackets"
@@ -268,13 +273,16 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
     let built_in = ExchangeTable::default();
     for entry in ours("exchanges") {
         let added = add_exchange(&mut import.topology, &built_in, entry);
+        if added.is_ok() {
+            import.note_ignored_exchange_settings(&built_in, entry);
+        }
         import.note("exchange", name_of(entry), added);
     }
     let default_type = default_queue_type(file, vhost)?;
     for entry in ours("queues") {
         let added = add_queue(&mut import.topology, entry, default_type);
         import.note("queue", name_of(entry), added);
-        import.note_unprefixed_arguments(entry);
+        import.note_ignored_queue_arguments(entry);
     }
     for entry in ours("bindings") {
         let [source, destination] =
@@ -304,7 +312,12 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
         let reason = Err(NO_DEFAULT_TYPE.to_owned());
         import.note("default queue type", kind.to_owned(), reason);
     }
-    for name in list(file, "vhosts").iter().map(name_of) {
+    import.note_unknown_sections(file);
+    // A file that was written by hand may use a virtual host without listing it.
+    let entries = CONVERTED.into_iter().chain(OTHER_SECTIONS);
+    let entries = entries.flat_map(|name| list(file, name));
+    let used = entries.filter_map(|entry| text(entry, "vhost").map(str::to_owned));
+    for name in BTreeSet::from_iter(used.chain(list(file, "vhosts").iter().map(name_of))) {
         if vhost.is_some_and(|chosen| chosen != name) {
             let reason = "an oncue host has only one virtual host; import this virtual host into \
                  another oncue host";
@@ -353,9 +366,6 @@ fn add_exchange(
     if name.is_reserved() {
         return Err("it is one of RabbitMQ's own exchanges".to_owned());
     }
-    if !flag(entry, "durable", true)? {
-        return Err(NOT_DURABLE.to_owned());
-    }
     check_arguments(entry)?;
     let kind = text(entry, "type")
         .unwrap_or("direct")
@@ -368,6 +378,7 @@ fn add_exchange(
         .and_then(|it| text(it, "alternate-exchange"))
         .filter(|it| !it.is_empty());
     let definition = ExchangeDefinition {
+        durable: flag(entry, "durable", true)?,
         auto_delete: flag(entry, "auto_delete", false)?,
         internal: flag(entry, "internal", false)?,
         alternate: alternate.map(exchange_name).transpose()?,
@@ -426,22 +437,6 @@ impl Import {
                 reason,
                 pending: None,
             });
-        }
-    }
-
-    /// Records each of a queue's arguments as skipped unless its name starts with `x-`. Like
-    /// RabbitMQ, the host ignores arguments without that prefix.
-    fn note_unprefixed_arguments(&mut self, entry: &Raw) {
-        let queue = text(entry, "name").unwrap_or_default();
-        for (name, _) in fields(entry, "arguments") {
-            if !name.starts_with("x-") {
-                let reason = format!(
-                    "queue {queue:?} ignores this argument, as on RabbitMQ. The argument lacks the \
-                     prefix \"x-\". Either remove the argument, or add the prefix to enable it. Be \
-                     aware that enabling a limit or a time to live deletes messages"
-                );
-                self.note("queue argument", name.clone(), Err(reason));
-            }
         }
     }
 

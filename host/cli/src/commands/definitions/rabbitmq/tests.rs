@@ -1,4 +1,4 @@
-use super::policies::{EXCHANGE_POLICY, QUEUE_POLICY};
+use super::policies::{BUILT_IN_ALTERNATE, EXCHANGE_POLICY, QUEUE_POLICY};
 use super::*;
 
 #[test]
@@ -77,6 +77,18 @@ fn duplicates_quoted_flags_and_undefined_types_are_not_misread() {
 }
 
 #[test]
+fn a_non_durable_exchange_is_imported_with_its_bindings() {
+    let file = r#"{"exchanges": [{"name": "x", "type": "topic", "durable": false}],
+        "queues": [{"name": "q"}], "bindings": [
+        {"source": "x", "destination": "q", "destination_type": "queue", "routing_key": "k"}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    let topology = convert(&file, None).expect("an import").topology;
+    let flags = topology.exchanges.values().map(|it| it.definition.durable);
+    assert_eq!(Vec::from_iter(flags), [false]);
+    assert_eq!(topology.bindings.len(), 1);
+}
+
+#[test]
 fn an_exchange_of_the_host_resolves_only_the_report_that_it_is_missing() {
     let file = r#"{"exchanges": [{"name": "late", "type": "x-delayed-message"}], "queues": [
         {"name": "a", "arguments": {"x-dead-letter-exchange": "known"}},
@@ -150,4 +162,69 @@ fn a_binding_with_a_binary_argument_is_skipped() {
     let import = convert(&file, None).expect("an import");
     assert_eq!(import.skipped.len(), 1);
     assert!(import.topology.bindings.is_empty());
+}
+
+fn import_of(file: &str) -> Import {
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    convert(&file, Some("/")).expect("an import")
+}
+
+#[test]
+fn an_alternate_of_a_built_in_exchange_is_reported_and_its_bindings_are_kept() {
+    let import = import_of(
+        r#"{"queues": [{"name": "q"}],
+        "exchanges": [{"name": "amq.topic", "arguments": {"alternate-exchange": "amq.fanout"}}],
+        "bindings": [{"source": "amq.topic", "destination": "q", "routing_key": "a.*"}],
+        "policies": [{"name": "p", "definition": {"alternate-exchange": "amq.fanout"}}]}"#,
+    );
+    let names = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
+    assert_eq!(names, ["alternate-exchange", "p"]);
+    for it in &import.skipped {
+        assert!(it.reason.contains(BUILT_IN_ALTERNATE), "{}", it.reason);
+    }
+    assert_eq!(import.topology.bindings.len(), 1);
+}
+
+#[test]
+fn ignored_settings_are_reported() {
+    let import = import_of(
+        r#"{"binding": [{}], "tags": ["a"], "limits": [],
+        "exchanges": [{"name": "amq.direct", "type": "topic"},
+                      {"name": "amq.topic", "type": "topic", "durable": true, "arguments": {}},
+                      {"name": "a", "arguments": {"x-alternate-exchange": "b"}},
+                      {"name": "b", "arguments": {"alternate-exchange": "a"}}],
+        "queues": [{"name": "q", "vhost": "/", "arguments": {"x-ttl": 1, "x-queue-mode": "lazy"}},
+                   {"name": "r", "vhost": "unlisted"}],
+        "bindings": [{"source": "", "destination": "q", "routing_key": "q"},
+                     {"source": "", "destination": "q", "routing_key": "alias"}]}"#,
+    );
+    let names = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
+    let wanted = [
+        "amq.direct",
+        "x-alternate-exchange",
+        "x-ttl",
+        " -> q",
+        "binding",
+        "unlisted",
+    ];
+    assert_eq!(names, wanted);
+    assert_eq!(import.topology.exchanges.len(), 2);
+}
+
+#[test]
+fn a_prefix_is_suggested_only_if_it_enables_the_argument() {
+    for (name, wanted) in [("expires", true), ("max-age", false), ("ha-mode", false)] {
+        let file = r#"{"queues": [{"name": "q", "arguments": {"NAME": 1}}]}"#;
+        let import = import_of(&file.replace("NAME", name));
+        let reason = &import.skipped[0].reason;
+        assert_eq!(reason.contains("prefix"), wanted, "{name}");
+    }
+}
+
+#[test]
+fn an_imported_queue_that_can_expire_gets_a_warning() {
+    let file = r#"{"queues": [{"name": "a"}, {"name": "b", "arguments": {"x-expires": 1500}}]}"#;
+    let warnings = expiry_warnings(&import_of(file).topology);
+    assert_eq!(warnings.len(), 1);
+    assert!(warnings[0].starts_with("queue \"b\""), "{warnings:?}");
 }
