@@ -38,6 +38,12 @@ def with_worker() -> None:
 
 def hand_over() -> None:
     app.control.cancel_consumer("invoices", destination=[WORKER], reply=True, timeout=TIMEOUT)
+    # The plugin must refuse each of these tasks.
+    (invoice.s([1]) | add.si(1, 1)).delay()
+    invoice.apply_async(([1],), link=add.si(1, 1))
+    invoice.apply_async(([1],), link_error=add.si(1, 1))
+    invoice.apply_async(([1],), chord=add.si(1, 1))
+    invoice.apply_async(([1],), expires=3600)
     results = [invoice.delay([number, 1]) for number in range(10)]
     print("invoices are waiting", flush=True)
     totals = [it.get(10 * TIMEOUT) for it in results]

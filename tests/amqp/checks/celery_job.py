@@ -86,4 +86,8 @@ def run_with_plugin(options: Options) -> str:
                 shutil.copy(JOB / "invoices.toml", host.plugins)
                 shutil.copy(component, host.plugins)
                 caller.finish(BUILD_TIMEOUT)
+            servers.until(
+                "five refused tasks are dead letters",
+                lambda: host.get("/v1/queues/oncue.dead-letter")[1]["depth"] == 5,
+            )
     return "a Python plugin handles the queue invoices, and the worker handles the other queue"
