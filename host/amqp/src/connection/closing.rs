@@ -41,6 +41,8 @@ pub(super) enum Ending {
     /// The client disconnected, probably because this host was late sending heartbeats. This can
     /// happen if the host process is suspended.
     HostSuspended,
+    /// The client disconnected while it was blocked, waiting for the store.
+    StoreStalled,
     /// The follower host that proxies this connection disconnected without sending
     /// `connection.close`, so it is assumed to have failed.
     FollowerLost(io::Error),
@@ -51,6 +53,17 @@ pub(super) enum Ending {
 }
 
 impl Ending {
+    /// Returns the close reason for a connection that ended while a stalled store was blocking it.
+    ///
+    /// Clients drop a connection that stays blocked for too long, which is not their fault.
+    pub(super) fn during_stall(self) -> Self {
+        match self {
+            Self::Lost(_) => Self::StoreStalled,
+            Self::Requested(End::Lost) => Self::Requested(End::Interrupted),
+            other => other,
+        }
+    }
+
     /// Returns the close reason for a received `connection.close` with this reply code.
     ///
     /// A host that proxies the connection may send one of two special codes:
@@ -129,7 +142,7 @@ impl Connection<'_> {
                 }
                 () = keep_writing(&mut socket, &output, false) => None,
             },
-            Ending::Silent | Ending::Lost(_) | Ending::HostSuspended => None,
+            Ending::Silent | Ending::Lost(_) | Ending::HostSuspended | Ending::StoreStalled => None,
             Ending::FollowerLost(_) | Ending::FollowerSilent => None,
         };
         output.close(last_frame.as_deref().unwrap_or_default());
@@ -174,6 +187,10 @@ impl Connection<'_> {
             Ending::HostSuspended => {
                 tracing::debug!(%address, "AMQP connection lost after this host missed heartbeats, \
                     for example because its process was suspended");
+                End::Interrupted
+            }
+            Ending::StoreStalled => {
+                tracing::debug!(%address, "AMQP connection lost while it waited for the store");
                 End::Interrupted
             }
             Ending::FollowerLost(error) => {
@@ -226,7 +243,17 @@ async fn keep_writing(socket: &mut Socket, output: &Output, discards_input: bool
 
 #[cfg(test)]
 mod tests {
-    use super::{End, Ending, FOLLOWER_STOPPING};
+    use super::{End, Ending, FOLLOWER_STOPPING, io};
+
+    #[test]
+    fn a_stalled_store_excuses_a_lost_connection_but_not_a_deliberate_close() {
+        let lost = Ending::Lost(io::ErrorKind::UnexpectedEof.into()).during_stall();
+        assert!(matches!(lost, Ending::StoreStalled));
+        let relayed = Ending::Requested(End::Lost).during_stall();
+        assert!(matches!(relayed, Ending::Requested(End::Interrupted)));
+        let closed = Ending::Requested(End::Closed).during_stall();
+        assert!(matches!(closed, Ending::Requested(End::Closed)));
+    }
 
     #[test]
     fn a_standard_reply_code_is_not_mistaken_for_a_stopping_follower() {

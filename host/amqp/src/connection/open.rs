@@ -156,6 +156,10 @@ impl<'a> Connection<'a> {
             {
                 Ending::HostSuspended
             }
+            // Apart from a memory shortage, only a stalled store blocks a client.
+            Err(ending) if self.starved.is_none() && self.output.is_blocked() => {
+                ending.during_stall()
+            }
             Err(ending) => ending,
         };
         self.starved = None;
