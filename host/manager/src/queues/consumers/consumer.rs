@@ -46,6 +46,16 @@ impl Consumer {
         (credit > 0).then_some(credit.into())
     }
 
+    /// Returns the lower of the consumer's own prefetch limit and its channel's shared limit, or 0
+    /// if it has neither.
+    pub(super) fn effective_prefetch(&self) -> u32 {
+        let own = self.prefetch.load(Ordering::SeqCst);
+        match self.mailbox.shared_prefetch() {
+            shared if shared > 0 && !self.auto_ack && (own == 0 || shared < own) => shared,
+            _ => own,
+        }
+    }
+
     /// Returns whether this consumer needs the queue to itself, because it is exclusive or the
     /// queue allows only one active consumer.
     pub(crate) fn excludes_others(&self) -> bool {

@@ -399,6 +399,10 @@ impl Mailbox {
         self.state.lock().held
     }
 
+    pub(super) fn shared_prefetch(&self) -> u32 {
+        self.state.lock().shared_prefetch
+    }
+
     pub(crate) fn set_shared_prefetch(&self, prefetch: u32) {
         self.state.lock().shared_prefetch = prefetch;
     }

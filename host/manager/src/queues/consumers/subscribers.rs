@@ -516,7 +516,7 @@ impl Subscribers {
             tag: it.tag.clone(),
             client: it.mailbox.client,
             user: it.mailbox.user.clone(),
-            prefetch: it.prefetch.load(Ordering::SeqCst),
+            prefetch: it.effective_prefetch(),
             unacked: it.unacked.load(Ordering::SeqCst),
             delivered: it.delivered.load(Ordering::Relaxed),
             auto_ack: it.auto_ack,

@@ -152,3 +152,14 @@ fn the_alarm_and_explanation_of_a_stuck_subscriber_speak_of_no_task() {
     let mut values = explained.conditions.iter().map(|it| &it.value);
     assert!(values.any(|it| it.contains("1 awaiting acknowledgement")));
 }
+
+#[test]
+fn a_consumer_is_listed_with_the_lower_of_its_own_and_the_shared_prefetch() {
+    for (own, shared, wanted) in [(0, 3, 3), (5, 3, 3), (2, 3, 2), (2, 0, 2), (0, 0, 0)] {
+        let mut rig = defined(&[]);
+        let mut receiver = subscribed(&mut rig, request(own));
+        receiver.set_shared_prefetch(shared);
+        let views = rig.handle.consumers().list(None, &VisibleQueues::default());
+        assert_eq!(views[0].prefetch, wanted, "{own} and {shared}");
+    }
+}
