@@ -101,11 +101,11 @@ alarms! {
          oncue exchange bind, or remove it from the manifest";
     /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
-        "if the disk is full, free disk space or inodes (for a shared store, also on the database \
-         server), but do not delete the store's log files, which hold messages. If the disk \
-         reported an error, check the disk and restart the host. If the store's files are missing, \
-         the running host may still be able to read them, so first try oncue backup. Then stop the \
-         host, and put the files back or restore a backup";
+        "if the store's files were truncated, deleted, moved or replaced, try oncue backup before \
+         you stop the host, which may still be able to read them. Then stop the host, and put the \
+         files back or restore a backup. If the disk is full, free disk space or inodes (for a \
+         shared store, also on the database server), but do not delete the store's files, which \
+         hold messages. If the disk reported an error, check the disk and restart the host";
     /// The store has detected corrupt data since the host started.
     StoreDamaged = "store-damaged",
         "if the damage is only in a host's local copy of a shared (PostgreSQL) store, do not \

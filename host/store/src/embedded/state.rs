@@ -24,6 +24,7 @@ use super::options::EmbeddedOptions;
 use crate::adaptive::AdaptiveMutex;
 use crate::cluster::SharedLog;
 use crate::histogram::Histogram;
+use crate::panics::contain;
 use crate::{CommitError, StopReason};
 
 /// The temporary disk space needed to record the removal of one message, in bytes. Compaction frees
@@ -239,7 +240,23 @@ impl StoreState {
         is_displaced
     }
 
-    fn stop_as_missing(&self) {
+    /// Checks whether a table, blob or manifest file of a local store was deleted, truncated or
+    /// replaced. If so, stops all writes and returns `true`.
+    ///
+    /// At most `files_max` data files of each keyspace are checked. This may block on a disk sync.
+    pub(super) fn stop_if_tables_lost(&self, engine: &Engine, files_max: usize) -> bool {
+        if self.shared_log.is_some() || self.stop_reason() == Some(StopReason::SyncFailed) {
+            return false;
+        }
+        // A compaction that panicked may have poisoned the locks of its tree.
+        let is_lost = contain(|| engine.tables.has_lost_files(files_max)).unwrap_or(false);
+        if is_lost {
+            self.stop_as_missing();
+        }
+        is_lost
+    }
+
+    pub(super) fn stop_as_missing(&self) {
         self.failure.get_or_init(|| {
             let why = "the store's directory or its files were truncated, deleted, moved or \
                 replaced. As a precaution, first try oncue backup while the host is still running. \

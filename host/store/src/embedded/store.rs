@@ -402,6 +402,9 @@ impl Store for EmbeddedStore {
         };
         let engine = self.shared.engine.write().take();
         let is_sound = !self.shared.stop_if_displaced(engine.as_ref())
+            && !engine
+                .as_ref()
+                .is_some_and(|engine| self.shared.stop_if_tables_lost(engine, usize::MAX))
             && self.shared.stop_reason() != Some(StopReason::SyncFailed);
         if let (Some(log), Some(engine)) = (&self.shared.shared_log, &engine) {
             // The periodic check may not have seen the damage yet, for example if a failed recovery

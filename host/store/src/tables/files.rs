@@ -73,7 +73,7 @@ pub(crate) fn of_rows(tree: &Path) -> io::Result<Vec<PathBuf>> {
     Ok([entries(&tree.join(TABLES))?, entries(&tree.join(BLOBS))?].concat())
 }
 
-fn manifest(tree: &Path, id: u64) -> PathBuf {
+pub(super) fn manifest(tree: &Path, id: u64) -> PathBuf {
     tree.join(format!("v{id}"))
 }
 

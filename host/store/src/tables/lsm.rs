@@ -13,6 +13,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::blocks::ChecksumCheck;
 use super::inspection::{files_of, inspect_open};
+use super::live_files::LiveFiles;
 use super::lsm_config::{Shared, catch_failed_sync, to_io};
 use super::{Pair, Pairs, Rows, Size, Slice, Space, Tables, files, removed, stamp};
 use crate::disk::{failed, is_damage, sync_folder, unless_missing};
@@ -47,6 +48,7 @@ struct Trees {
 struct Tree {
     rows: AnyTree,
     folder: PathBuf,
+    live: LiveFiles,
     /// A lock that is held in shared mode while files are written, and exclusively while cleaning
     /// up after a failed write.
     writing: RwLock<()>,
@@ -70,9 +72,12 @@ impl LsmTables {
             let next = rows.get_highest_persisted_seqno().unwrap_or(0) + 1;
             shared.next.fetch_max(next);
             shared.visible.fetch_max(next);
+            let live = LiveFiles::default();
+            live.update(&rows);
             trees.push(Tree {
                 rows,
                 folder,
+                live,
                 writing: RwLock::default(),
                 ingesting: Mutex::default(),
             });
@@ -192,6 +197,7 @@ impl Trees {
     ) -> io::Result<()> {
         let tree = self.tree(space);
         tree.change(write).map_err(|error| named(space, error))?;
+        tree.live.update(&tree.rows);
         // The change is durable either way, and the disk guard tries again.
         if let Err(error) = self.delete_replaced(tree) {
             tracing::warn!(%error, "could not delete an obsolete manifest file of the store's \
@@ -388,6 +394,13 @@ impl Tables for LsmTables {
             .trees
             .iter()
             .try_for_each(|tree| self.0.delete_replaced(tree))
+    }
+
+    fn has_lost_files(&self, files_max: usize) -> bool {
+        self.0
+            .trees
+            .iter()
+            .any(|tree| tree.live.has_loss(&tree.rows, &tree.folder, files_max))
     }
 
     fn interrupt(&self) {

@@ -6,6 +6,7 @@
 mod blocks;
 pub(crate) mod files;
 mod inspection;
+mod live_files;
 mod lsm;
 mod lsm_config;
 mod map;
@@ -110,6 +111,14 @@ pub trait Tables: Rows {
     /// Deletes obsolete table files that no open snapshot needs any more.
     fn delete_replaced(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Returns `true` if a file that the tables need was certainly deleted, truncated or replaced.
+    ///
+    /// Checks at most `files_max` data files of each keyspace, and the next call continues with the
+    /// following files. This may block while a flush or compaction syncs its manifest.
+    fn has_lost_files(&self, _files_max: usize) -> bool {
+        false
     }
 
     /// Makes the running compaction and all later ones fail promptly, so that the store can close.

@@ -15,6 +15,9 @@ use crate::{StopReason, fail_point};
 /// The store is idle if it writes less than [`GAIN_MIN`] bytes in one interval.
 const QUIET_TIME: Duration = Duration::from_secs(10);
 
+/// The maximum number of table and blob files of each keyspace that one periodic check examines.
+const FILES_PER_CHECK: usize = 128;
+
 pub(crate) struct DiskGuard {
     shared: Arc<StoreState>,
     /// Whether the current failure to write a checkpoint has already been logged.
@@ -51,7 +54,8 @@ impl DiskGuard {
         let Some(engine) = &*shared.engine.read() else {
             return;
         };
-        let is_missing = shared.stop_if_displaced(Some(engine));
+        let is_missing = shared.stop_if_displaced(Some(engine))
+            || shared.stop_if_tables_lost(engine, FILES_PER_CHECK);
         shared.witness.record(engine, is_missing);
         if is_missing {
             return;

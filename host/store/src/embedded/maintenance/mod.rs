@@ -146,11 +146,22 @@ impl StoreState {
             .dir
             .free_bytes()
             .map_or(u64::MAX, |free| free - free / 4);
+        let mut lacks_files = false;
         let flushed = self.attempt(
             engine,
             "could not flush recent commits from the write-ahead log to the store's table files",
-            || engine.flush(extent, room),
+            || {
+                let result = engine.flush(extent, room);
+                if let Err(WriteFault::Sync(error)) = &result {
+                    lacks_files = error.kind() == io::ErrorKind::NotFound;
+                }
+                result
+            },
         );
+        if lacks_files && self.shared_log.is_none() {
+            // Freeing disk space would not help, so this must not be reported as a full disk.
+            self.stop_as_missing();
+        }
         self.maintenance.change(|it| {
             it.flush_failed = flushed.is_none();
             if !it.flush_failed && engine.layers.lock().full() >= LAYERS_TO_WAIT {
@@ -242,6 +253,7 @@ impl StoreState {
                 tracing::warn!(%error, "{failure}; retrying when there is disk space")
             }
             Err(WriteFault::Sync(error)) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(_) if self.stop_if_tables_lost(engine, usize::MAX) => {}
             Err(WriteFault::Sync(error)) if is_damage(&error) && self.shared_log.is_none() => {
                 engine.note(WriteFault::Sync(error).into());
             }

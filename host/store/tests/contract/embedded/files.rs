@@ -19,7 +19,7 @@ pub(super) const MESSAGES: usize = 300;
 
 /// Creates a closed store whose messages have been flushed to tables. The first message is in a
 /// blob file.
-fn flushed() -> StoreDir {
+pub(super) fn flushed() -> StoreDir {
     let (mut rig, home) = Embedded::rig(options());
     let q = rig.define("q");
     rig.draft(&q).body(vec![b'x'; 20_000]).send();

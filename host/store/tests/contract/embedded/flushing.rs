@@ -1,10 +1,12 @@
 //! Tests of flushing: which rows reach the tables, and how long the log gets.
 
-use oncue_store::embedded::EmbeddedOptions;
+use oncue_core::unit_of_work::Unit;
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
+use oncue_store::{StopReason, Store as _};
 
 use super::files::{contents, messages};
-use super::{Embedded, log_files, open, options};
-use crate::rig::remove;
+use super::{Embedded, log_files, new_home, open, options};
+use crate::rig::{queue, record, remove};
 
 const LAYER_BYTES: u64 = 16 * 1024;
 
@@ -64,6 +66,29 @@ fn files_of_the_log_stay_small_however_large_a_layer_is() {
     assert_eq!(log_files(&home).len(), 4);
     drop(rig);
     assert_eq!(messages(&open(&home)), puts);
+}
+
+#[test]
+fn a_flush_into_a_deleted_folder_is_not_reported_as_a_full_disk() {
+    let home = new_home();
+    let stepped = EmbeddedOptions {
+        stepped: true,
+        layer_bytes: 1,
+        ..options()
+    };
+    let store = EmbeddedStore::open(home.path(), stepped).unwrap();
+    std::fs::remove_dir_all(home.path().join("tables/meta")).unwrap();
+    // A stepped store flushes in the committer's thread once enough layers are full.
+    let is_refused = (0..100).any(|number| {
+        let commit = store.commit(Unit {
+            records: vec![record(&queue(&format!("q{number}")), Some("{}"))],
+            ..Unit::default()
+        });
+        store.step_committer();
+        commit.wait().is_err()
+    });
+    assert!(is_refused);
+    assert_eq!(store.status().stopped, Some(StopReason::Missing));
 }
 
 /// Runs the whole contract suite again, with a flush after nearly every batch.
