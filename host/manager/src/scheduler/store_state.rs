@@ -10,6 +10,7 @@ use oncue_store::StopReason;
 
 use super::alarms::Subject;
 use super::context::Context;
+use super::declared::repair;
 use super::host_alarms::HostAlarms;
 use crate::contract::status::{ConditionView, HostEvent, store_word};
 use crate::queues::ManagerState;
@@ -130,11 +131,14 @@ fn stop_detail(why: StopReason) -> String {
 }
 
 /// Raises the `store-damaged` alarm if the store has detected corrupt data. The alarm stays raised
-/// until the host stops.
+/// until the host stops. It is also raised while a repair awaits an operator's check.
 pub(super) fn check_damage_alarm(cx: &mut Context, now: Timestamp) {
-    if let Some(what) = cx.shared.store.damage() {
-        let detail = format!("the store is damaged: {what}");
-        cx.set_alarm(Subject::Host, Alarm::StoreDamaged, Some(detail), now);
+    let detail = match cx.shared.store.damage() {
+        Some(what) => Some(format!("the store is damaged: {what}")),
+        None => repair::alarm_detail(&cx.shared),
+    };
+    if detail.is_some() {
+        cx.set_alarm(Subject::Host, Alarm::StoreDamaged, detail, now);
     }
 }
 

@@ -30,6 +30,12 @@ pub const RESTORED_ROW: &str = "restored-from";
 /// and deletes it at startup.
 pub const LOSS_ACCEPTED_ROW: &str = "loss-accepted";
 
+/// The name of the metadata record which shows that a repair may have lost other metadata records,
+/// or reverted them to older values.
+///
+/// The queue manager keeps the record until an operator resumes the host.
+pub const UNCHECKED_REPAIR_ROW: &str = "unchecked-repair";
+
 /// The name of the metadata record which shows that a handler has been granted access to an
 /// external database (`grants.database`) at some time.
 ///

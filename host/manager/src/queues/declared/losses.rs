@@ -78,6 +78,7 @@ impl Loss {
                 "the message was redriven to the queue, and newer messages then pushed it out at \
                  the queue's length limit"
             }
+            Self::RedrivenExpired => "the message expired, probably after a redrive or a resend",
         }
     }
 
@@ -123,6 +124,11 @@ impl Loss {
             }
             Self::Unsaved => "check the store and its free space",
             Self::Redriven => "stop the publishers before a redrive",
+            Self::RedrivenExpired => {
+                "find the ids in the host's log, and put the messages again if they are still \
+                 needed. A redrive keeps a dead letter's expiry time. To give a dead letter a new \
+                 one, use \"oncue message resend\" with --expiry"
+            }
         }
     }
 }

@@ -288,9 +288,12 @@ pub(crate) struct DeclaredQueues {
     pub(crate) is_expiry_suspended: AtomicBool,
     /// Whether a store repair may have reverted queues to older definitions.
     ///
-    /// This is set if the repair left any queue without a definition, which shows that records were
-    /// lost.
+    /// This is set at startup if `is_repair_unchecked` is set, or if the repair left a queue named
+    /// `recovered-N` without a definition. It stays set until the host stops.
     pub(crate) may_be_outdated: AtomicBool,
+    /// Whether a store repair may have lost definitions, and no operator has resumed the host
+    /// since.
+    pub(crate) is_repair_unchecked: AtomicBool,
     marks: stored::PendingMarks,
     pub(crate) shares: Shares,
     pub(crate) losses: Losses,
@@ -433,6 +436,7 @@ impl ManagerState {
         };
         if !is_reply_queue(queue, &declared.declaration) && !queue.is_deleting() {
             declared.deletion_cause.get_or_init(|| cause);
+            self.report_expired_bindings(queue, cause);
         }
         self.begin_deletion(queue, None);
     }

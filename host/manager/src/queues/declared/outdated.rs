@@ -1,12 +1,13 @@
 //! Keeps a definition that a repair may have revived from destroying messages.
 //!
-//! A repair can lose both the deletion of a queue and the definition of its successor. The store
-//! does not record which queue that was, so every recovered definition is in doubt for the run.
+//! A repair can lose a definition, a declaration or a binding, or revert it to an older value. The
+//! store cannot tell which one, so every recovered definition is in doubt for the run.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use oncue_core::declared::DeathReason;
+use oncue_core::definition::Usage;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Put};
@@ -73,11 +74,11 @@ impl ManagerState {
         }
     }
 
-    /// Returns an operation that dead-letters an expired message if the queue's `default-expiry` is
+    /// Returns an operation that dead-letters an expired message if the queue's settings are
     /// unreliable, or `None` otherwise.
     ///
-    /// The setting is unreliable after a store repair that may have reverted the queue to an older
-    /// definition.
+    /// A store repair may have revived an old `default-expiry`. It may also have lost the queue's
+    /// dead-letter exchange, which would have received a message with an expiry of its own.
     pub(crate) fn keep_if_expiry_outdated(
         &self,
         queue: &QueueName,
@@ -89,7 +90,10 @@ impl ManagerState {
         {
             return None;
         }
-        self.queue_state(queue)?.attributes.load().default_expiry?;
+        let attributes = self.queue_state(queue)?.attributes.load_full();
+        if attributes.usage == Usage::Transmission && attributes.default_expiry.is_none() {
+            return None;
+        }
         self.metrics
             .dead_letters(DeadLetterReason::Undeliverable, 1);
         Some(Disposition::Move {

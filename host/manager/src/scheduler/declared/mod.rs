@@ -8,6 +8,7 @@ pub(super) mod conflicts;
 mod creation;
 mod deletion;
 mod discarding;
+pub(super) mod repair;
 pub(super) mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +28,7 @@ use self::deletion::Deletions;
 use self::discarding::Discarding;
 use super::context::Context;
 use super::main_loop::{MAX_SLEEP, Manager};
-use super::rows::{delete_row, find, host_rows, read};
+use super::rows::{delete_row, host_rows, read};
 use super::staged::Staged;
 use crate::contract::declared::DeclaredCommand;
 use crate::contract::error::ApiError;
@@ -166,24 +167,7 @@ impl DeclaredTable {
             let row = read(RecordKind::Host, name, bytes)?;
             self.recovered.insert(queue, row);
         }
-        let mut queues = recovered.counts.iter().map(|(queue, _)| queue.as_str());
-        let may_be_outdated = queues.any(|queue| {
-            queue.starts_with("recovered-") && find(recovered, RecordKind::Queue, queue).is_none()
-        });
-        if may_be_outdated {
-            shared
-                .declared
-                .may_be_outdated
-                .store(true, Ordering::Relaxed);
-            tracing::error!(
-                "queues may have outdated definitions after a store repair. To prevent message \
-                 loss, the host has suspended x-expires, auto-delete, and length limits that drop \
-                 messages. Messages that would be dropped for other reasons go to \
-                 oncue.dead-letter. To return to normal: (1) Check the definitions with \"oncue \
-                 export\". (2) Define, or drain and delete, each queue that the repair named \
-                 recovered-N. (3) Restart the host"
-            );
-        }
+        repair::recover(shared, recovered);
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use self::databases::grant_row;
 use self::queues::{prepare_queues, queue_rows};
 use super::catalog::Catalog;
 use super::context::Context;
-use super::declared::row_tombstone;
+use super::declared::{repair, row_tombstone};
 use super::main_loop::Manager;
 use super::rows::{HOST_ROW, HostRow, TASKS_PER_START, process_row, queue_row, row};
 use super::staged::Staged;
@@ -105,6 +105,9 @@ impl Manager {
             PauseTarget::Host => {
                 self.cx.catalog.host.paused = paused;
                 self.shared.consumers.pause_host(paused);
+                if !paused {
+                    repair::confirm(&mut self.cx);
+                }
                 self.declared.renew_all(&self.shared, self.shared.now());
                 self.cx.tasks.stop_where(|_| paused);
                 self.evaluate_all();
@@ -151,7 +154,11 @@ pub(super) fn pause(
             process_row(name, &cx.catalog.process(name)?.definition, paused)
         }
     };
-    Ok(Staged::write(vec![change]).after(move |manager, _| manager.set_paused(&target, paused)))
+    let mut changes = vec![change];
+    if matches!(target, PauseTarget::Host) && !paused {
+        changes.extend(repair::confirmation(&cx.shared));
+    }
+    Ok(Staged::write(changes).after(move |manager, _| manager.set_paused(&target, paused)))
 }
 
 /// Turns a queue's trigger on or off in memory, and prepares the commit that saves the change.

@@ -9,6 +9,7 @@ mod length;
 mod lifetime;
 mod limits;
 mod redrives;
+mod repairs;
 mod replies;
 mod warnings;
 

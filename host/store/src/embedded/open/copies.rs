@@ -3,7 +3,7 @@
 use oncue_core::unit_of_work::RecordKind;
 
 use super::recovery::{Opened, opening_row, renew_origin, stored};
-use crate::backup::{LOSS_ACCEPTED_ROW, RESTORED_ROW};
+use crate::backup::{LOSS_ACCEPTED_ROW, RESTORED_ROW, UNCHECKED_REPAIR_ROW};
 use crate::embedded::directory::DataDir;
 use crate::embedded::engine::{Change, Engine};
 use crate::embedded::format::codec::{FormatRow, seal};
@@ -80,6 +80,11 @@ pub(crate) fn loss_accepted_row() -> Change {
 /// The value stored under [`LOSS_ACCEPTED_ROW`] when an operator has chosen to continue despite
 /// possible data loss.
 pub(crate) const LOSS_ACCEPTED: &[u8] = b"true";
+
+/// Returns the write that tells the queue manager that definitions may be missing or outdated.
+pub(super) fn unchecked_repair_row() -> Change {
+    host_record(UNCHECKED_REPAIR_ROW, b"true")
+}
 
 fn host_record(name: &str, value: &[u8]) -> Change {
     let key = layout::record(RecordKind::Host, name);

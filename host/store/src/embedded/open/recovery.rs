@@ -356,6 +356,11 @@ fn accept_loss(
     };
     let seen = seen.max(last_opening_with_messages(engine));
     let opening = claim(dir, engine, seen.saturating_add(lost_openings))?;
+    if suspects.has(Space::Meta) || suspects.lacks_commits || !suspects.ahead.is_empty() {
+        // This precedes the rebuild, because a resumed repair may no longer see the damage.
+        let marked = engine.write_unflushed([copies::unchecked_repair_row()]);
+        marked.map_err(|fault| dir.store_error(fault.into()))?;
+    }
     rebuild::rebuild(engine, &lost, suspects, &dir.archive).map_err(damaged)?;
     engine.forget_damage();
     for space in Space::ALL {
