@@ -245,6 +245,11 @@ const NON_PERSISTENT_MARK: &[u8; 8] = b"volatile";
 /// The offset of the [`NON_PERSISTENT_MARK`] suffix within a 32-byte message digest.
 const MARK_START: usize = 32 - NON_PERSISTENT_MARK.len();
 
+/// The digest that a repair stores with an idempotency key whose message may have been lost.
+///
+/// No message has this digest, so a put that reuses the key is refused instead of deduplicated.
+pub const DOUBTFUL_DIGEST: [u8; 32] = *b"a repair may have lost this put.";
+
 impl IdempotencyKey {
     /// Marks this key as belonging to a non-persistent message. A later persistent put with the
     /// same key is then rejected instead of deduplicated.

@@ -73,6 +73,13 @@ pub enum CommitError {
         queue: QueueName,
         key: String,
     },
+    /// The idempotency key was already used for a message that a repair may have lost.
+    #[error(
+        "a repair may have lost the first message with idempotency key \"{key}\" in queue \
+         \"{queue}\"; check whether it is queued or was processed, and if not, send it with a new \
+         key [duplicate-key]"
+    )]
+    KeyInDoubt { queue: QueueName, key: String },
     /// The unit of work conflicts with an earlier commit. The causes are:
     ///
     /// - Plugin state that the unit read has since changed.
@@ -163,6 +170,7 @@ impl From<RefusedUnit> for CommitError {
             RefusedUnit::UnknownQueue(queue) => Self::UnknownQueue(queue),
             RefusedUnit::QueueNotEmpty(queue) => Self::QueueNotEmpty(queue),
             RefusedUnit::KeyReused { queue, key } => Self::KeyReused { queue, key },
+            RefusedUnit::KeyInDoubt { queue, key } => Self::KeyInDoubt { queue, key },
             RefusedUnit::QueueFull { queue, depth, max } => Self::QueueFull { queue, depth, max },
             RefusedUnit::Full => Self::Full,
             RefusedUnit::Undone => Self::Undone,

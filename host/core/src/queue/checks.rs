@@ -9,8 +9,8 @@ use crate::message::{Header, MessageId, Sequence};
 use crate::names::QueueName;
 use crate::time::Timestamp;
 use crate::unit_of_work::{
-    Disposition, IdempotencyKey, OwnerId, Put, PutAnswer, RecordKind, Revision, Settle, StateRead,
-    Unit,
+    DOUBTFUL_DIGEST, Disposition, IdempotencyKey, OwnerId, Put, PutAnswer, RecordKind, Revision,
+    Settle, StateRead, Unit,
 };
 
 /// The message id and body digest of the first put that used an idempotency key.
@@ -35,6 +35,8 @@ pub enum RefusedUnit {
         queue: QueueName,
         key: String,
     },
+    /// An idempotency key was already used for a message that a repair may have lost.
+    KeyInDoubt { queue: QueueName, key: String },
     /// A put would exceed the queue's maximum depth.
     QueueFull {
         queue: QueueName,
@@ -48,6 +50,20 @@ pub enum RefusedUnit {
     /// The unit of work was pipelined behind an earlier unit that was refused, so it must be
     /// refused too.
     Undone,
+}
+
+impl RefusedUnit {
+    /// Returns the refusal for a put that conflicts with an earlier put under the same idempotency
+    /// key. `first` is the digest that is stored with the key.
+    #[cold]
+    #[must_use]
+    pub fn of_key(queue: &QueueName, key: &str, first: Option<[u8; 32]>) -> Self {
+        let (queue, key) = (queue.clone(), key.to_owned());
+        if first == Some(DOUBTFUL_DIGEST) {
+            return Self::KeyInDoubt { queue, key };
+        }
+        Self::KeyReused { queue, key }
+    }
 }
 
 /// The queries that a store must answer so that a unit of work can be validated. The answers must
@@ -217,8 +233,7 @@ fn answer_puts<'a, L: Lookup>(
             }
             if let Some((first, digest)) = committed.or_else(|| of_unit.get(&place).copied()) {
                 if key.conflicts_with(digest, put.header.persistent) {
-                    let (queue, key) = (put.queue.clone(), key.key.clone());
-                    return Err(RefusedUnit::KeyReused { queue, key }.into());
+                    return Err(RefusedUnit::of_key(put.queue, &key.key, digest).into());
                 }
                 answers.push(PutAnswer {
                     id: first,

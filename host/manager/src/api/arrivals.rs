@@ -10,6 +10,7 @@ use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
 use oncue_core::message_limits::truncate_record;
 use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::queue::checks::RefusedUnit;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{PendingPut, Put};
 use oncue_store::{CommitError, StoreError};
@@ -460,9 +461,9 @@ impl<'a> Arrivals<'a> {
             None => Ok(()),
             // A channel may make a message persistent, so only the content is compared.
             Some(digest) if !key.conflicts_with(digest, false) => Err(Obstacle::Repeat),
-            Some(_) => {
-                let (queue, key) = (put.queue.clone(), key.key.clone());
-                Err(ApiError::from(CommitError::KeyReused { queue, key }).into())
+            Some(digest) => {
+                let refusal = RefusedUnit::of_key(&put.queue, &key.key, digest);
+                Err(ApiError::from(CommitError::from(refusal)).into())
             }
         }
     }

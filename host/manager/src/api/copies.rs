@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::amqp::names::DIRECT_REPLY;
+use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Put, Receipt, Unit};
@@ -12,6 +13,7 @@ use oncue_store::{Commit, CommitError};
 use super::handle::{Handle, stopping};
 use super::messages::check_takes;
 use crate::contract::error::{Advice, ApiError, Suggestion};
+use crate::contract::idempotency::doubt_of_copy;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::contract::routing::{Published, Routed, refusal_of_copy};
@@ -332,6 +334,18 @@ impl Handle {
     #[cold]
     pub(super) fn publish_error(&self, routed: Option<&Routed>, error: CommitError) -> ApiError {
         self.shared.note_refusal(&error);
+        if let CommitError::KeyInDoubt { queue, .. } = &error
+            && let Some(routed) = routed
+            && !routed.publish.exchange.is_default()
+        {
+            let (problem, fix) = doubt_of_copy(&routed.publish.exchange);
+            let advice = Advice {
+                problem,
+                suggestion: Some(Suggestion::Cause(queue.clone())),
+                fix: fix.to_owned(),
+            };
+            return ApiError::with_advice(Code::DuplicateKey, advice);
+        }
         let queue = match &error {
             CommitError::UnknownQueue(queue)
             | CommitError::QueueFull { queue, .. }

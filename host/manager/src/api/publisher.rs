@@ -345,6 +345,7 @@ impl Publisher {
             CommitError::UnknownQueue(_)
             | CommitError::QueueFull { .. }
             | CommitError::KeyReused { .. }
+            | CommitError::KeyInDoubt { .. }
             | CommitError::TooLarge { .. }
                 if count > 1 => {}
             _ => return false,

@@ -184,7 +184,7 @@ impl From<CommitError> for ApiError {
         let code = match &error {
             CommitError::UnknownQueue(_) => Code::UnknownQueue,
             CommitError::QueueFull { .. } => Code::QueueFull,
-            CommitError::KeyReused { .. } => Code::DuplicateKey,
+            CommitError::KeyReused { .. } | CommitError::KeyInDoubt { .. } => Code::DuplicateKey,
             CommitError::Conflict(_) | CommitError::Fenced => Code::StateConflict,
             CommitError::QueueNotEmpty(_) => Code::QueueNotEmpty,
             CommitError::TooLarge { .. } => Code::TooLarge,

@@ -53,6 +53,18 @@ pub(crate) fn key_for(request: &PutRequest, window: u64, now: Timestamp) -> Opti
     Some(key)
 }
 
+/// Returns the problem and the fix for a publish whose idempotency key belongs to a copy that a
+/// repair may have lost. Neither names the copy's queue.
+#[cold]
+pub(crate) fn doubt_of_copy(exchange: &ExchangeName) -> (String, &'static str) {
+    let problem = format!(
+        "a repair may have lost a copy of the first message with this idempotency key on exchange \
+         \"{exchange}\""
+    );
+    let fix = "check whether it is queued or was processed, and if not, send it with a new key";
+    (problem, fix)
+}
+
 /// Prefixes the idempotency key in `options` with the id of the message being resent, `original`.
 /// The key then matches only other resends of that message.
 pub(crate) fn scope_to_original(options: &mut PutOptions, original: MessageId) {

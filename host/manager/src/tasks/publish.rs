@@ -12,7 +12,7 @@ use super::publish_counts::PublishEvent;
 use super::puts::PutError;
 use super::task::Task;
 use crate::contract::error::ApiError;
-use crate::contract::idempotency::scope_to_exchange;
+use crate::contract::idempotency::{doubt_of_copy, scope_to_exchange};
 use crate::contract::port::{PortError, PutRequest};
 use crate::contract::routing::{Publish, Routed, refusal_of_copy};
 use crate::queues::declared::Loss;
@@ -161,6 +161,10 @@ fn without_queue(task: &Task, mut error: PutError, exchange: &ExchangeName) -> P
         PutError::Port(PortError::UnknownQueue(text)) => (Code::UnknownQueue, text),
         PutError::Disabled(text) => (Code::PutDisabled, text),
         PutError::DuplicateKey(text) => (Code::DuplicateKey, text),
+        PutError::KeyInDoubt(_) => {
+            let (problem, fix) = doubt_of_copy(exchange);
+            return PortError::Other(format!("{problem}; {fix} [duplicate-key]"));
+        }
         PutError::Store(StoreError::UnknownQueue(_)) => {
             return PortError::Other(format!(
                 "queue {HIDDEN} is not defined. The exchange routes to that queue, but a handler \

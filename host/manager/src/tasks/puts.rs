@@ -12,8 +12,8 @@ use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{IdempotencyKey, Put};
-use oncue_store::StoreError;
+use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, IdempotencyKey, Put};
+use oncue_store::{CommitError, StoreError};
 
 use super::open_unit::OpenUnit;
 use super::task::Task;
@@ -44,6 +44,8 @@ pub struct OutputRoom {
 pub(crate) enum PutError {
     Disabled(String),
     DuplicateKey(String),
+    /// A repair may have lost the first message with the idempotency key.
+    KeyInDoubt(String),
     Store(StoreError),
     Port(PortError),
 }
@@ -57,7 +59,9 @@ impl From<PortError> for PutError {
 impl From<PutError> for PortError {
     fn from(error: PutError) -> Self {
         match error {
-            PutError::Disabled(text) | PutError::DuplicateKey(text) => Self::Other(text),
+            PutError::Disabled(text)
+            | PutError::DuplicateKey(text)
+            | PutError::KeyInDoubt(text) => Self::Other(text),
             PutError::Store(error) => error.into(),
             PutError::Port(error) => error,
         }
@@ -133,7 +137,10 @@ impl Task {
                 && requests.all(|header| header.amqp.as_ref().is_some_and(is_from_amqp))
         };
         if drops {
-            self.refused("reply to an AMQP caller (the caller's reply queue no longer exists)");
+            self.refused(match queue.to_amqp().contains('/') {
+                true => "reply to an AMQP caller (no such queue; exchange/key is not supported)",
+                false => "reply to an AMQP caller (its queue no longer exists, or never did)",
+            });
         }
         drops
     }
@@ -356,6 +363,11 @@ impl Task {
         let same = |digest: &Option<[u8; 32]>, id: MessageId| {
             if digest.is_some() && !key.conflicts_with(*digest, is_persistent) {
                 return Ok(Some(id));
+            }
+            if *digest == Some(DOUBTFUL_DIGEST) {
+                let (queue, key) = (queue.clone(), key.key.clone());
+                let error = CommitError::KeyInDoubt { queue, key };
+                return Err(PutError::KeyInDoubt(error.to_string()));
             }
             Err(duplicate_key(queue, &key.key))
         };

@@ -56,6 +56,10 @@ fn queues_in_the_errors_of_the_store_can_be_redacted() {
         depth: 1,
         max: 1,
     });
+    assert_redactable(&CommitError::KeyInDoubt {
+        queue: queue(),
+        key: "k".to_owned(),
+    });
     assert_redactable(&CommitError::KeyReused {
         queue: queue(),
         key: "k".to_owned(),

@@ -18,6 +18,7 @@ mod busy;
 mod crash;
 mod damage;
 mod disk;
+mod doubtful_keys;
 mod dropped_tables;
 mod expired_backlog;
 #[cfg(target_os = "linux")]
@@ -29,8 +30,10 @@ mod flushing;
 mod log_damage;
 mod log_shortage;
 mod log_truncation;
+mod lost_tables;
 mod opening;
 mod repair;
+mod repair_counts;
 mod space;
 mod together;
 mod uncommitted;

@@ -90,8 +90,9 @@ impl Partial {
     }
 }
 
-const KEY_REUSED: &str = "warning: put only the new or changed messages with the new idempotency \
-    key. Repeating the whole input with a new key duplicates every message that was already stored";
+const KEY_REUSED: &str = "warning: put only the new, changed or lost messages with the new \
+    idempotency key. Repeating the whole input with a new key duplicates every message that was \
+    already stored";
 
 const REPEAT_WITH_KEY: &str = "to resume, repeat the command with the same key and the whole \
     input. Stored messages are skipped, but a new key would duplicate them";

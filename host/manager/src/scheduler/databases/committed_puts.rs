@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use oncue_core::definition::Usage;
 use oncue_core::message::{Body, DeadLetter, DeadLetterReason, Sequence};
 use oncue_core::names::{ProcessName, QueueName};
-use oncue_core::unit_of_work::{PendingPut, Put};
+use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, PendingPut, Put};
 use oncue_store::StoreError;
 use oncue_store::embedded::SEQUENCE_BITS;
 
@@ -50,6 +50,10 @@ pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Option<Put>, S
         _ if put.dead_letter.is_some() => return Ok(Some(put)),
         None => "the destination queue is no longer defined",
         Some(queue) if !queue.attributes.load().put => "put is disabled for the destination queue",
+        Some(_) if is_reused && first == Some(DOUBTFUL_DIGEST) => {
+            "a repair may have lost the first message with this idempotency key. If that message \
+             is queued or was processed, discard this one. Otherwise, redrive it"
+        }
         Some(_) if is_reused => {
             "the message's idempotency key was already used for another message with a different \
              body or persistence"

@@ -47,3 +47,12 @@ fn a_reply_to_a_caller_that_has_gone_is_dropped_and_recorded() {
     let refused = rig.records().remove(0).cost.refused;
     assert!(refused[0].what.contains("no longer exists"), "{refused:?}");
 }
+
+#[test]
+fn a_dropped_reply_to_an_exchange_and_key_names_that_form() {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("rpc", &[("grants.put", "*")], &[("rpc", &[])]);
+    call(&mut rig, "replies/key").unwrap();
+    let refused = rig.records().remove(0).cost.refused;
+    assert!(refused[0].what.contains("exchange/key"), "{refused:?}");
+}

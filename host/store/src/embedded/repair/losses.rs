@@ -9,11 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::message::{MessageId, Sequence};
 
+use super::doubtful_keys;
 use super::doubts::Doubts;
 use super::scan::{self, INDEXES, Origins};
 use crate::StoreError;
 use crate::embedded::directory::archive::{Archive, LIST_FILE};
-use crate::embedded::engine::{Engine, View, WriteFault};
+use crate::embedded::engine::{Change, Engine, View, WriteFault};
 use crate::embedded::format::codec::{DedupRow, FormatRow, QueueRow};
 use crate::embedded::format::layout::{self, Key, QueueNo, Space};
 
@@ -24,6 +25,9 @@ const DROPPED_KEY: &str = "dropped-key";
 const DOUBTFUL_KEY: &str = "doubtful-key";
 pub(crate) const DEFINITION: &str = "lost-definition";
 pub(super) const RECOVERED_STATE: &str = "recovered-state";
+
+const UNLISTED_LOSSES: &str = "more messages may be lost than the repair could identify, even on \
+    a queue whose count is unchanged";
 
 /// The categories in a repair's list of lost data, as `(keyword, description)` pairs. Each line of
 /// the list starts with a keyword, and the repair report uses the description.
@@ -47,7 +51,8 @@ const KINDS: [(&str, &str); 7] = [
     (
         DOUBTFUL_KEY,
         "idempotency keys still in effect whose messages may be lost (if a message is neither \
-         queued nor handled, resend it with a new key)",
+         queued nor handled, resend it with a new key, because a put with the old key is \
+         refused)",
     ),
     (DEFINITION, "queues whose definitions are lost"),
     (
@@ -110,8 +115,23 @@ pub(crate) struct SuspectKeyspaces {
 }
 
 impl SuspectKeyspaces {
-    pub(super) fn has(&self, space: Space) -> bool {
+    pub(crate) fn has(&self, space: Space) -> bool {
         self.stale.contains(&space) || self.ahead.contains(&space)
+    }
+
+    /// Returns whether some lost messages may go undetected. A repair cannot detect a message that
+    /// has lost both its body and its index entry.
+    ///
+    /// A matching queue depth does not rule this out, because each removed message that reappears
+    /// hides a lost message from the count.
+    fn may_miss_messages(&self) -> bool {
+        let is_stale = |space: &Space| self.stale.contains(space);
+        // A lost commit may have held the entry. A newer index may have dropped the entry in favour
+        // of another index that lacks it.
+        let may_lack_entries = self.lacks_commits || INDEXES.iter().any(|space| self.has(*space));
+        self.ahead.contains(&Space::Dedup)
+            || (is_stale(&Space::Body) && may_lack_entries)
+            || (self.has(Space::Body) && INDEXES.iter().any(is_stale))
     }
 }
 
@@ -125,6 +145,8 @@ pub(crate) struct Losses {
     /// The keys of the rows that hold the lost messages' idempotency keys. Deleting these rows
     /// allows the messages to be sent again.
     pub(crate) keys: Vec<Key>,
+    /// The changes that mark the idempotency keys whose messages may be lost.
+    pub(crate) marks: Vec<Change>,
     /// The lowest numeric id that a new queue may get.
     ///
     /// Idempotency keys are stored by queue id, and can survive the loss of their queue. A new
@@ -166,12 +188,15 @@ pub(crate) fn find_losses(
     let listed = archive.listed().map_err(WriteFault::from)?;
     let earlier = listed.iter().filter_map(|entry| Outcome::parse(entry));
     found.outcomes.extend(earlier.clone());
-    let may_miss_messages = found.may_miss_messages(suspects);
     found.mark_doubtful(suspects)?;
     found.outcomes.extend(earlier);
     let mut entries = found.list_messages(&found.find_groups()?);
-    entries.extend(found.find_keys(may_miss_messages)?);
+    entries.extend(found.find_keys(suspects.may_miss_messages())?);
     record(archive, entries)?;
+    if suspects.may_miss_messages() {
+        let lines = [UNLISTED_LOSSES.to_owned()];
+        archive.report(&lines).map_err(WriteFault::from)?;
+    }
     Ok(found.losses)
 }
 
@@ -255,18 +280,6 @@ impl LossScan<'_> {
         Ok(())
     }
 
-    /// Returns whether some lost messages may have gone undetected. The scan cannot detect a
-    /// message that has lost both its body and its index entry.
-    fn may_miss_messages(&self, suspects: &SuspectKeyspaces) -> bool {
-        let counted: i64 = self.queues.values().map(|row| row.counts.depth()).sum();
-        let lost = self.outcomes.values().filter(|it| **it == Outcome::Lost);
-        let found = self.intact.len() + lost.count();
-        let is_complete = !suspects.has(Space::Meta) && usize::try_from(counted) == Ok(found);
-        let has_stale_index = INDEXES.iter().any(|space| suspects.stale.contains(space));
-        suspects.ahead.contains(&Space::Dedup)
-            || (suspects.has(Space::Body) && has_stale_index && !is_complete)
-    }
-
     fn queue_name(&self, number: QueueNo) -> String {
         let row = self.queues.get(&number);
         row.map_or_else(|| format!("recovered-{number}"), |row| row.name.clone())
@@ -331,12 +344,13 @@ impl LossScan<'_> {
     fn find_keys(&mut self, has_doubts: bool) -> Result<Vec<String>, StoreError> {
         let (mut entries, mut dropped, mut next_queue) = (Vec::new(), Vec::new(), 0);
         let (own_origin, affected) = (self.own_origin(), self.queues_with_losses());
-        let visit = |key: &[u8], DedupRow { id, .. }| {
+        let mut marks = Vec::new();
+        let visit = |key: &[u8], row: DedupRow| {
             let Some(number) = layout::tagged_queue(key) else {
                 return;
             };
             next_queue = next_queue.max(number + 1);
-            let sequence = id.sequence.0;
+            let (id, sequence) = (row.id, row.id.sequence.0);
             let outcome = self.outcomes.get(&sequence);
             let is_ours = match self.origins.id(sequence) {
                 Some(known) => known == id,
@@ -356,7 +370,10 @@ impl LossScan<'_> {
                 }
                 Some(Outcome::Removed) => return,
                 None if !may_be_lost => return,
-                Some(Outcome::Doubtful) | None => DOUBTFUL_KEY,
+                Some(Outcome::Doubtful) | None => {
+                    marks.extend(doubtful_keys::mark(key, row));
+                    DOUBTFUL_KEY
+                }
             };
             let text = layout::split_dedup(key).map_or("", |(_, text)| text);
             let (queue, text) = (self.queue_name(number), serde_json::Value::from(text));
@@ -365,6 +382,7 @@ impl LossScan<'_> {
         let keys = scan::tagged(layout::DEDUP_KEY);
         scan::scan_rows(self.engine, &self.view, Space::Dedup, keys, visit)?;
         (self.losses.keys, self.losses.next_queue) = (dropped, next_queue);
+        self.losses.marks = marks;
         Ok(entries)
     }
 }

@@ -1,5 +1,6 @@
 //! Finds damage (`oncue verify`), and makes a store consistent after a loss (`oncue repair`).
 
+mod doubtful_keys;
 mod doubts;
 pub(super) mod losses;
 pub(super) mod rebuild;

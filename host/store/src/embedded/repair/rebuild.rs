@@ -70,6 +70,7 @@ pub(crate) fn rebuild(
     suspects: &SuspectKeyspaces,
     archive: &Archive,
 ) -> Result<(), StoreError> {
+    write_in_chunks(engine, &lost.marks)?;
     remove_lost(engine, lost)?;
     if suspects.stale.contains(&Space::Place) {
         write_in_chunks(engine, &states::recover(engine, suspects, archive)?)?;

@@ -394,6 +394,7 @@ fn files_in_the_wrong_folder_are_found() {
         ("body/tables", "body/blobs", true),
         ("dedup/tables", "ready/tables", false),
     ] {
+        let has_doubts = (one, other) == ("body/tables", "ready/tables");
         let Keyed { home, .. } = Keyed::new();
         let (one, other) = (first_file(&home, one), first_file(&home, other));
         let spare = other.with_file_name("999");
@@ -406,7 +407,11 @@ fn files_in_the_wrong_folder_are_found() {
         let store = try_open(&home, true).unwrap();
         assert_sound(&store, MESSAGES);
         assert!(has_key(&store, "handled") && has_key(&store, "0"));
-        assert_eq!(read(&home, "lost.txt"), "");
+        // With damage to both the bodies and an index, a handled message looks like a lost one.
+        let list = read(&home, "lost.txt");
+        assert_eq!(list.lines().count(), usize::from(has_doubts), "{list}");
+        let is_expected = |it: &str| it.starts_with("doubtful-key") && it.ends_with("\"handled\"");
+        assert!(list.lines().all(is_expected), "{list}");
     }
 }
 
