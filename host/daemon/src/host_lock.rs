@@ -2,7 +2,7 @@
 //!
 //! It is a separate file because the store's own lock moves with the store, and the directory
 //! itself is locked while tokens are written. Hosts take a shared lock and a restore takes an
-//! exclusive one.
+//! exclusive one. Other offline commands only test the lock.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -46,6 +46,14 @@ impl HostLock {
                 Ok(Self { _file: None })
             }
         }
+    }
+
+    /// Returns whether a host or a restore is using the data directory, even if the store's own
+    /// lock file was deleted. Returns `false` if the lock cannot be tested.
+    #[must_use]
+    pub fn is_held(data: &Path) -> bool {
+        File::open(data.join(FILE))
+            .is_ok_and(|file| matches!(lock_file::lock(&file), Err(TryLockError::WouldBlock)))
     }
 
     /// Locks the data directory for a restore.

@@ -162,6 +162,19 @@ fn a_data_directory_that_never_had_a_store_starts() {
 }
 
 #[test]
+fn offline_commands_are_refused_while_a_host_runs_without_the_lock_file_of_its_store() {
+    let home = Dirs::new();
+    let host = start_with_a_message(&home);
+    fs::remove_file(home.data().join("store/lock")).unwrap();
+    for command in ["verify", "repair --accept-loss", "backup b"] {
+        let command = format!("{command} --data-dir data");
+        expect(&home, &command, 4, "[store-in-use]");
+    }
+    host.kill();
+    expect(&home, "verify --data-dir data", 0, "");
+}
+
+#[test]
 fn a_restore_is_refused_while_a_host_runs_on_the_store_that_was_moved_aside() {
     let home = Dirs::new();
     start_with_a_message(&home).kill();

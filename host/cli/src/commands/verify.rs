@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use oncue_core::code::Code;
 use oncue_daemon::config::Config;
 use oncue_daemon::home::{check_user, refuse_copy, refuse_store_directory, store_path};
+use oncue_daemon::host_lock::HostLock;
 use oncue_daemon::store_ids;
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, Verdict};
@@ -25,8 +26,8 @@ use crate::args::verify::{RepairArgs, VerifyArgs};
 /// so the advice is always printed.
 const LOST_DECLARATION: &str = "if an AMQP client declares a recovered queue with arguments or \
     auto-delete, do not define that queue yourself, or the client's declaration could fail. \
-    Replace the queue instead. Deletion removes bindings that you may not see, so have an \
-    administrator list them first and restore them afterwards. To replace it, stop its publishers, \
+    Replace the queue instead. Deletion also removes the bindings, so list them first with \
+    \"oncue exchange bindings\" and restore them afterwards. To replace it, stop its publishers, \
     resume the paused queue, drain and delete it, and let the client declare it again. Before you \
     change a queue named recovered-N (its name was lost), check that no other queue has reverted \
     to an old definition, whose limits could delete messages";
@@ -143,6 +144,14 @@ fn find_store(data: &Path) -> Result<PathBuf, Failure> {
             directory = data.display()
         );
         return Err(Failure::new(Exit::NotFound, message));
+    }
+    if HostLock::is_held(data) {
+        let message = format!(
+            "data directory \"{}\" is in use by a host or a restore; stop the host, or wait for \
+             the restore to finish",
+            data.display()
+        );
+        return Err(Failure::coded(Code::StoreInUse, message));
     }
     Ok(store)
 }

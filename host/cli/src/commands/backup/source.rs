@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_daemon::home::{COPY, STORE, check_user, store_path};
+use oncue_daemon::host_lock::HostLock;
 use oncue_daemon::{saved_file_versions, store_ids};
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_store::backup::{Backup, TokenSummary};
@@ -104,6 +105,7 @@ impl<'a> Source<'a> {
         }
         let tokens = tokens::of_directory(data);
         let checked = store_ids::with_loss_checks(data, store_options());
+        let is_in_use = HostLock::is_held(data);
         let (path, data) = (store_path(data)?, data.display());
         let why_not = match path.read_dir().map(|mut entries| entries.next()) {
             Ok(entry) => entry.is_none().then(|| "it is empty".to_owned()),
@@ -116,14 +118,17 @@ impl<'a> Source<'a> {
             );
             return Err(Failure::coded(Code::NotFound, message));
         }
+        let in_use = || {
+            let message = format!(
+                "a host is running on \"{data}\"; omit --data-dir to back it up while it runs"
+            );
+            Failure::coded(Code::StoreInUse, message)
+        };
+        if is_in_use {
+            return Err(in_use());
+        }
         let refused = |error| match error {
-            OpenError::InUse { .. } => {
-                let message = format!(
-                    "a host is running on \"{data}\"; omit --data-dir to back \
-                     it up while it runs"
-                );
-                Failure::coded(Code::StoreInUse, message)
-            }
+            OpenError::InUse { .. } => in_use(),
             other => failed(other),
         };
         let copy = OlderCopy::of(&path, &store_options()).map_err(refused)?;
@@ -151,17 +156,21 @@ impl<'a> Source<'a> {
     }
 
     fn copy(data: &Path) -> Result<Self, Failure> {
+        let in_use = || {
+            let message = format!(
+                "a host is running on \"{directory}\"; omit --data-dir to back it up while it \
+                 runs. If that is impossible because the shared store's database is lost, stop the \
+                 host first, then repeat this command to back up its local copy",
+                directory = data.display()
+            );
+            Failure::coded(Code::StoreInUse, message)
+        };
+        if HostLock::is_held(data) {
+            return Err(in_use());
+        }
         let copy = SalvagedCopy::open(&data.join(COPY), &store_options());
         let copy = copy.map_err(|error| match error {
-            OpenError::InUse { .. } => {
-                let message = format!(
-                    "a host is running on \"{directory}\"; omit --data-dir to back it up while it \
-                     runs. If that is impossible because the shared store's database is lost, stop \
-                     the host first, then repeat this command to back up its local copy",
-                    directory = data.display()
-                );
-                Failure::coded(Code::StoreInUse, message)
-            }
+            OpenError::InUse { .. } => in_use(),
             other => failed(other),
         })?;
         let known = match copy.loss_accepted() {
