@@ -140,7 +140,7 @@ api_types! {
         pub detail: String,
         /// A suggested fix.
         pub cure: String,
-        /// Whether the alarm stays active until an operator acts.
+        /// Whether only an operator can resolve the problem.
         pub needs_a_person: bool,
     }
 }

@@ -35,7 +35,8 @@ pub(crate) enum Fault {
     #[error("the connection was lost: {0}")]
     Lost(#[from] io::Error),
     #[error(
-        "no response within {:.1} s; check the network, the server and its synchronous standby",
+        "no response within {:.1} s; check the network, the server and its synchronous standby, \
+         and look in pg_locks for a session that has locked a table such as oncue_inbox",
         .0.as_secs_f64()
     )]
     Timeout(Duration),
@@ -129,6 +130,14 @@ impl Fault {
     /// Converts the fault to the manager's error for the named database.
     pub(crate) fn report(self, database: &DatabaseName) -> DatabaseError {
         let text = format!("database \"{database}\": {self}");
+        if let Self::Server(error) = &self
+            && let Some(problem) = storage_problem(error)
+        {
+            // A ping succeeds on such a server, so the summary does not suggest one.
+            let sqlstate = &error.sqlstate;
+            let summary = format!("database \"{database}\": {problem} (SQLSTATE {sqlstate})");
+            return DatabaseError::storage_failed(summary, Some(text));
+        }
         let problem = match &self {
             Self::Server(error) if is_conflict(error) => return DatabaseError::Conflict(text),
             Self::Server(error) => format!("the server reported SQLSTATE {}", error.sqlstate),
@@ -158,6 +167,7 @@ impl Fault {
             ),
             details: Some(text),
             has_refused_write: false,
+            is_storage_failure: false,
         })
     }
 }
@@ -170,15 +180,29 @@ fn is_conflict(error: &ServerError) -> bool {
     matches!(error.sqlstate.as_str(), "40001" | "40P01")
 }
 
+/// Describes `error` if it is a failure of the server's disk or files.
+///
+/// `XX000` (internal error) is excluded, because extensions report invalid input with that code.
+/// `58P03` (file name too long) is excluded, because the name comes from the statement.
+fn storage_problem(error: &ServerError) -> Option<&'static str> {
+    match error.sqlstate.as_str() {
+        "53100" => Some("the server's disk is full"),
+        "58000" | "58030" => Some("the server reported a system or I/O error"),
+        "58P01" => Some("a file is missing on the server"),
+        "58P02" => Some("a file that the server must create already exists"),
+        "XX001" | "XX002" => Some("a table or an index is corrupted"),
+        _ => None,
+    }
+}
+
 /// Returns whether `error` is temporary, such as a deadlock or a full disk, so that a retry may
-/// succeed.
+/// succeed. A handler can cause these errors too, so the manager limits the uncounted retries.
 ///
 /// Errors that end the session return `false`, because the caller detects those from the closed
 /// connection.
 pub(crate) fn is_transient(error: &ServerError) -> bool {
-    // These are: insufficient resources, a full disk, no memory, and system and I/O errors.
-    let of_server = ["53000", "53100", "53200", "58000", "58030"];
-    is_conflict(error) || of_server.contains(&error.sqlstate.as_str())
+    let lacks_resources = matches!(error.sqlstate.as_str(), "53000" | "53200");
+    is_conflict(error) || lacks_resources || storage_problem(error).is_some()
 }
 
 /// Returns whether a `COMMIT` that failed with `error` may nevertheless have taken effect.
@@ -201,6 +225,29 @@ mod tests {
         let text = |first: Fault| timeout(10).after(&first).to_string();
         assert!(text(timeout(40)).contains("within 50.0 s"));
         assert!(text(Fault::ServerReplaced).contains("within 10.0 s"));
+    }
+
+    #[test]
+    fn a_timeout_names_locks_as_a_cause() {
+        let text = Fault::Timeout(Duration::from_secs(10)).to_string();
+        assert!(text.contains("pg_locks"), "{text}");
+    }
+
+    #[test]
+    fn storage_failures_are_not_blamed_on_the_handler() {
+        let error = |sqlstate: &str| ServerError {
+            sqlstate: sqlstate.to_owned(),
+            ..ServerError::default()
+        };
+        let name = DatabaseName::new("ledger").expect("a name");
+        for sqlstate in "53100 58000 58030 58P01 58P02 XX001 XX002".split(' ') {
+            assert!(is_transient(&error(sqlstate)), "{sqlstate}");
+            let reported = Fault::from(error(sqlstate)).report(&name);
+            assert!(matches!(reported, DatabaseError::Unavailable(it) if it.is_storage_failure));
+        }
+        for sqlstate in ["XX000", "58P03", "53400", "23505"] {
+            assert!(!is_transient(&error(sqlstate)), "{sqlstate}");
+        }
     }
 
     #[test]

@@ -126,6 +126,10 @@ fn lost_commits_are_reported_behind_a_pooler_and_after_a_restart() {
     until("the first loss to be reported", || {
         scene.host.log().contains("has lost at least 1 of")
     });
+    until("the ping to warn of the loss", || {
+        let (_, _, talk) = oncue(&scene.host, &["database", "ping", "main"]);
+        talk.contains("has lost commits")
+    });
 
     scene.host.signal("KILL");
     until("the host to end", || !scene.host.is_running());

@@ -21,6 +21,8 @@ quarantined, store-stopped, store-damaged, tokens-unusable, schedule-unserved, s
 and duplicate-host-name. All others are warnings. Do not ignore warnings, because some need an \
 operator's action, such as those for dead letters and a forgotten pause.
 
+As an exception, messages-in-doubt is critical if only an operator can resolve it.
+
 The \"alarms\" check covers the whole host, and the \"queue\" check covers one queue. The \
 \"ready\" and \"live\" checks ignore alarms, because a restart does not fix them.
 

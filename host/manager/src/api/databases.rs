@@ -12,6 +12,11 @@ use crate::contract::database_command::{
 use crate::contract::error::ApiError;
 use crate::queues::databases::DatabaseCounts;
 
+/// The warning that a ping returns while the host reports lost commits. It omits the alarm's
+/// details, because the caller may lack the right to see them.
+const LOST_COMMITS: &str = "the database has lost commits, or may have; run \"oncue alarms\" and \
+    follow the steps of the alarm messages-in-doubt";
+
 impl Databases<'_> {
     /// Returns all databases.
     ///
@@ -90,8 +95,13 @@ impl Databases<'_> {
         };
         let began = self.shared.now();
         let found = pools.diagnose(&name, inbox).await;
-        let (version, warnings) =
+        let (version, mut warnings) =
             found.map_err(|it| ApiError::new(Code::DatabaseFailed, it.with_details()))?;
+        // The pool knows of a loss first, but only the scheduler remembers it across a restart.
+        let remembered = &self.shared.databases.with_lost_commits;
+        if pools.lost_commits(&name).is_some() || remembered.lock().contains(&name) {
+            warnings.insert(0, LOST_COMMITS.to_owned());
+        }
         Ok(DatabasePing {
             name,
             version,

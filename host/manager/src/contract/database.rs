@@ -47,6 +47,7 @@ impl DatabaseError {
             summary: summary.into(),
             details: None,
             has_refused_write: false,
+            is_storage_failure: false,
         })
     }
 
@@ -57,6 +58,18 @@ impl DatabaseError {
             summary: summary.into(),
             details: None,
             has_refused_write: true,
+            is_storage_failure: false,
+        })
+    }
+
+    /// Returns an [`Self::Unavailable`] for a failure of the server's disk or files.
+    #[must_use]
+    pub fn storage_failed(summary: impl Into<String>, details: Option<String>) -> Self {
+        Self::Unavailable(Outage {
+            summary: summary.into(),
+            details,
+            has_refused_write: false,
+            is_storage_failure: true,
         })
     }
 
@@ -88,6 +101,8 @@ pub struct Outage {
     /// Whether the outage was detected because a read-only server refused a write. This is not set
     /// if the handler made the transaction read-only itself.
     pub has_refused_write: bool,
+    /// Whether the server reported a failure of its disk or files, such as a full disk.
+    pub is_storage_failure: bool,
 }
 
 /// Identifies a message in the inbox table, the database table that records which messages have

@@ -65,6 +65,9 @@ pub enum Event {
     /// A database refused a handler's write because it is read-only. The second field is the
     /// maximum delay before the handler is retried.
     WriteRefused(DatabaseName, Millis),
+    /// A database reported a failure of its disk or files. The second field is the error message,
+    /// without connection details.
+    DatabaseStorageFailed(DatabaseName, String),
     /// A declared queue is to be emptied and deleted. The answer is sent once it is gone.
     DeleteDeclared(Arc<QueueState>, Option<Answer<Result<(), ApiError>>>),
     /// A command from an operator, an application or the plugins directory.

@@ -6,6 +6,7 @@
 //! | Statement | Effect |
 //! |---|---|
 //! | `insert VALUE` | appends the value; the value `orphan` violates a deferred constraint |
+//! | `insert overflow` | fails as on a full disk |
 //! | `count` | returns the number of committed values |
 //! | `deadlock`, `disconnect` | ends the transaction in that way |
 //! | anything else | fails, and aborts the transaction |
@@ -91,6 +92,7 @@ fn unavailable() -> DatabaseError {
         summary: "database \"simulated\": the connection was lost".to_owned(),
         details: Some("the connection to simulated.invalid was lost".to_owned()),
         has_refused_write: false,
+        is_storage_failure: false,
     })
 }
 
@@ -163,6 +165,9 @@ impl Server {
             SqlAction::Commit => drop(open.nested.pop()),
             SqlAction::Query { statement, .. } => match statement.split_once(' ') {
                 Some(("insert", _)) if self.is_read_only => return Err(write_refused()),
+                Some(("insert", "overflow")) => {
+                    return Err(DatabaseError::storage_failed("the disk is full", None));
+                }
                 Some(("insert", value)) => open.changes.values.push(value.to_owned()),
                 _ if statement == "count" => affected = self.table.len() as u64,
                 _ if statement == "deadlock" => {

@@ -15,6 +15,7 @@ pub(crate) mod unsettled;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use oncue_core::message::MessageId;
 use oncue_core::names::{DatabaseName, QueueName};
@@ -68,6 +69,10 @@ pub struct SharedDatabases {
     /// Recovery replays a handler's puts, and cannot deduplicate those whose idempotency keys have
     /// expired.
     pub(crate) late_puts: Mutex<BTreeSet<QueueName>>,
+    /// The databases for which the alarm `messages-in-doubt` reports lost commits.
+    pub(crate) with_lost_commits: Mutex<BTreeSet<DatabaseName>>,
+    /// Whether the alarm `messages-in-doubt` last reported a problem that only an operator can fix.
+    pub(crate) needs_operator: AtomicBool,
     guard: RestoreGuard,
     identities: InboxIdentities,
     counts: Mutex<BTreeMap<DatabaseName, DatabaseCounts>>,
@@ -80,6 +85,8 @@ impl SharedDatabases {
             pools,
             secret: InboxSecret::default(),
             late_puts: Mutex::default(),
+            with_lost_commits: Mutex::default(),
+            needs_operator: AtomicBool::new(false),
             guard: RestoreGuard::default(),
             identities: InboxIdentities::default(),
             counts: Mutex::default(),

@@ -11,8 +11,10 @@ mod read_only;
 mod resolve;
 mod restores;
 mod shared_puts;
+mod storage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::Ordering;
 
 use oncue_core::alarm::Alarm;
 use oncue_core::canary::canary;
@@ -27,6 +29,7 @@ use oncue_core::unit_of_work::Unit;
 
 use self::health::Health;
 use self::restores::Restored;
+use self::storage::StorageFailures;
 use super::alarms::Subject;
 use super::catalog::Catalog;
 use super::context::Context;
@@ -43,6 +46,7 @@ struct Database {
     /// order in which they will be served.
     waiting: VecDeque<QueueName>,
     health: Health,
+    storage: StorageFailures,
 }
 
 impl Database {
@@ -194,6 +198,12 @@ impl DatabaseTable {
         database.health.write_refused(name, retry, now);
     }
 
+    /// Records that database `name` reported a failure of its disk or files.
+    pub(super) fn storage_failed(&mut self, name: &DatabaseName, error: String, now: Timestamp) {
+        let database = self.by_name.entry(name.clone()).or_default();
+        database.storage.record(name, error, now);
+    }
+
     /// Checks whether a busy or unavailable database keeps `queue` from starting a task. If so,
     /// adds the queue to that database's waiting list and returns the reason.
     ///
@@ -315,6 +325,7 @@ impl DatabaseTable {
                 || !(database.running.is_empty() && database.health.is_idle())
         });
         let (mut down, mut in_doubt) = (Vec::new(), restores::changed_inboxes(&cx.catalog));
+        let mut needs_operator = !in_doubt.is_empty();
         let mut lost = Vec::new();
         for (name, database) in &mut self.by_name {
             if database.health.is_down() {
@@ -325,7 +336,8 @@ impl DatabaseTable {
             }
             database.watch_commits(cx, name, now);
             let (outage, doubts) = database.health.alarms(&cx.shared, name, now);
-            down.extend(outage);
+            down.extend(outage.or_else(|| database.storage.alarm(now)));
+            needs_operator |= doubts.iter().any(|it| it.contains(resolve::INBOX_REPLACED));
             in_doubt.extend(doubts);
             let loss = (cx.shared.databases.pools.as_ref()).and_then(|it| it.lost_commits(name));
             lost.extend(loss.map(|detail| (name.clone(), detail)));
@@ -334,12 +346,25 @@ impl DatabaseTable {
         in_doubt.extend(cx.losses.update_lost_commits(lost, now));
         let late_puts = std::mem::take(&mut *cx.shared.databases.late_puts.lock());
         in_doubt.extend(cx.losses.update_late_puts(late_puts, now));
+        *cx.shared.databases.with_lost_commits.lock() = cx.losses.databases_with_lost_commits();
+        needs_operator |= cx.losses.has_database_alarms();
+        let key = (Subject::Host, Alarm::MessagesInDoubt);
+        let mut is_escalated = false;
+        // The notification that the alarm has cleared keeps the alarm's last severity.
+        if !in_doubt.is_empty() {
+            let flag = &cx.shared.databases.needs_operator;
+            let was_critical = flag.swap(needs_operator, Ordering::Relaxed);
+            is_escalated = needs_operator && !was_critical && cx.alarms.is_listed(&key);
+        }
         for (alarm, texts) in [
             (Alarm::HandlerDatabaseDown, down),
             (Alarm::MessagesInDoubt, in_doubt),
         ] {
             let raised = (!texts.is_empty()).then(|| texts.join("; "));
             cx.set_alarm(Subject::Host, alarm, raised, now);
+        }
+        if is_escalated {
+            cx.alarms.escalate(&cx.catalog, &key, now);
         }
     }
 

@@ -27,6 +27,15 @@ use crate::queues::databases::intent::{Doubt, Intent, NAMESPACE, deletion, recor
 use crate::queues::databases::{last_commits, unsettled};
 use crate::queues::{ManagerState, Settler};
 
+/// The reason why a message stays in doubt if its transaction used another inbox table. Retries do
+/// not help until an operator acts.
+pub(super) const INBOX_REPLACED: &str = "the host cannot check whether the transaction committed. \
+    The database's inbox table (oncue_inbox, which records commits) was truncated, dropped or \
+    replaced, or is a copy. If you changed the database's url attribute, set it back. Otherwise \
+    delete the database's definition with --force, wait for the messages to become dead letters, \
+    and define it again. Then follow the steps in each dead letter. The host cannot recreate the \
+    output messages of a transaction that did commit, so you must put those by hand";
+
 /// The work that remains after one attempt to resolve a batch of in-doubt database transactions.
 #[derive(Default)]
 pub(super) struct Round {
@@ -212,15 +221,7 @@ fn judge(
     }
     let is_copy = !intent.instance.is_empty() && lookup.instance != intent.instance;
     if is_copy || lookup.inbox != intent.inbox {
-        return Err(
-            "the host cannot check whether the transaction committed. The database's inbox table \
-             (oncue_inbox, which records commits) was truncated, dropped or replaced, or is a \
-             copy. If you changed the database's url attribute, set it back. Otherwise delete the \
-             database's definition with --force, wait for the messages to become dead letters, and \
-             define it again. Then follow the steps in each dead letter. The host cannot recreate \
-             the output messages of a transaction that did commit, so you must put those by hand"
-                .to_owned(),
-        );
+        return Err(INBOX_REPLACED.to_owned());
     }
     Ok(Verdict::RolledBack)
 }

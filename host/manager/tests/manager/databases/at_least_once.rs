@@ -97,6 +97,20 @@ fn the_alarm_for_a_read_only_database_clears_when_no_handler_writes_any_more() {
 }
 
 #[test]
+fn a_full_disk_raises_an_alarm_until_the_failures_stop() {
+    let mut bank = bank();
+    bank.put(&["overflow"; 3]);
+    bank.pass(20);
+    let alarm = bank.rig.alarm(ALARM).unwrap().detail;
+    assert!(alarm.contains("disk is full"), "{alarm}");
+
+    // The retries are limited, because the handler might be the cause.
+    bank.pass(200);
+    assert_eq!(bank.rig.depth(DEAD), 3);
+    assert!(bank.rig.alarm(ALARM).is_none());
+}
+
+#[test]
 fn a_deadline_spent_waiting_for_a_transaction_counts_no_attempt() {
     let mut bank = bank();
     bank.database.set_paused(true);

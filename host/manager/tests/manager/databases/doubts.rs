@@ -64,7 +64,7 @@ fn a_lookup_that_does_not_finish_raises_the_alarm() {
     bank.pass(5);
     assert!(bank.rig.alarm("messages-in-doubt").is_none());
     bank.pass(8);
-    assert!(bank.rig.alarm("messages-in-doubt").is_some());
+    assert!(!bank.rig.alarm("messages-in-doubt").unwrap().needs_a_person);
     assert_eq!(bank.database.deliver_late(), 1);
     bank.pass(4);
     bank.assert_booked(&["a"]);
@@ -296,6 +296,7 @@ fn a_missing_row_proves_nothing_in_another_inbox_or_after_its_retention() {
     let alarm = bank.rig.alarm("messages-in-doubt").unwrap().detail;
     assert!(alarm.contains("truncated") && alarm.contains("If you changed"));
     assert!(alarm.contains("output messages"), "{alarm}");
+    assert!(bank.rig.alarm("messages-in-doubt").unwrap().needs_a_person);
 
     bank.database.set_inbox_identity(0);
     bank.rig.advance(7 * 86_400_000);

@@ -442,7 +442,7 @@ fn assert_held_without_its_row(mut bank: Bank) {
     bank.pass(20);
     assert_eq!(bank.database.table(), ["a"]);
     assert_eq!((bank.rig.depth("in"), bank.rig.depth(DEAD)), (1, 0));
-    assert!(bank.rig.alarm("messages-in-doubt").is_some());
+    assert!(bank.rig.alarm("messages-in-doubt").unwrap().needs_a_person);
 
     bank.define(&[("accept-restore", "00000002")]);
     bank.pass(20);

@@ -27,9 +27,10 @@ use self::intents::Intents;
 use self::spans::StatementSpan;
 use self::transactions::{SuccessfulCall, Transactions};
 use super::session::LiveSession;
-use crate::contract::database::DatabaseError;
+use crate::contract::database::{DatabaseError, Outage};
 use crate::contract::port::PortError;
 use crate::contract::task::{CallReport, Delivered};
+use crate::queues::ManagerState;
 use crate::queues::databases::MAX_UNCOUNTED;
 use crate::queues::event::Event;
 use crate::tasks::handler::Handler;
@@ -119,6 +120,9 @@ impl SqlWork {
             task.shared.inbox.push(refused);
             return self.interrupted(why);
         }
+        if let DatabaseError::Unavailable(outage) = why {
+            report_storage_failure(&task.shared, database, outage);
+        }
         let why = task.notes.masked(why);
         let input = task.unit.lock().input;
         if input.is_none_or(|message| task.shared.databases.excuse(message)) {
@@ -128,6 +132,14 @@ impl SqlWork {
             "{why}. The handler was stopped, and this counts as a failed attempt, because only \
              {MAX_UNCOUNTED} interrupted transactions per message are retried without counting"
         ))
+    }
+}
+
+/// Notifies the scheduler if `outage` is a failure of the database's disk or files.
+fn report_storage_failure(shared: &ManagerState, database: &DatabaseName, outage: &Outage) {
+    if outage.is_storage_failure {
+        let failed = Event::DatabaseStorageFailed(database.clone(), outage.summary.clone());
+        shared.inbox.push(failed);
     }
 }
 

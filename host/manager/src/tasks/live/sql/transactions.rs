@@ -252,6 +252,9 @@ async fn begin(
         Ok(begun) => Ok((begun, attributes.inbox_retention)),
         Err(error) => {
             shared.inbox.push(Event::DatabaseFailed(database.clone()));
+            if let DatabaseError::Unavailable(outage) = &error {
+                super::report_storage_failure(shared, database, outage);
+            }
             Err(error)
         }
     }
