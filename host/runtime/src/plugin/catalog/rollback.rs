@@ -141,6 +141,14 @@ impl PluginEntry {
             // The file may be an interrupted copy of the version that was rolled back.
             return actions;
         }
+        if self.waiting.is_none() && replacement == Some(&pin.component) {
+            let (previous, new) = (pin.component.short(), pin.instead_of.short());
+            actions.push(Action::Warn(format!(
+                "plugin \"{plugin}\": the rollback or rollout has ended, because the plugin's file \
+                 is now the previous version ({previous}). If version {new} is copied in again, it \
+                 counts as a new deployment and can get all messages"
+            )));
+        }
         if replacement.is_some() || (self.wanted.is_none() && self.waiting.is_some()) {
             match &mut self.waiting {
                 Some(waiting) if self.wanted.is_none() => self.record.pin = waiting.before.take(),

@@ -320,7 +320,9 @@ impl PluginEntry {
                      version ({short}) {rollout_status}. The previous version cannot be loaded: "
                 );
                 let fix = format!(
-                    ". Put the previous version into the plugins directory, or switch to the new \
+                    ". Put the previous version into the plugins directory. That ends the rollback \
+                     or rollout, so also remove the new version from your deployment. If it is \
+                     copied in again, it can get all messages. Alternatively, switch to the new \
                      version by running oncue plugin promote {plugin}"
                 );
                 let reason = reason.prefixed(&problem).suffixed(&fix);

@@ -119,6 +119,15 @@ fn a_change_of_the_manifest_promotes_nothing() {
 }
 
 #[test]
+fn putting_the_current_version_back_warns_that_the_rollout_has_ended() {
+    let mut host = Host::rolling_out();
+    host.files(&[("p.toml", SHARED), ("p.wasm", "one")]);
+    host.work(&[]);
+    let ended = host.warnings.iter().filter(|it| it.contains("has ended"));
+    assert_eq!(ended.count(), 1);
+}
+
+#[test]
 fn a_current_version_that_cannot_be_loaded_promotes_nothing() {
     let mut host = Host::after_restart(Host::rolling_out().records);
     host.files(&[("p.toml", SHARED), ("p.wasm", "two")]);
