@@ -126,6 +126,16 @@ fn an_empty_pipe_sends_no_copy() {
 }
 
 #[test]
+fn a_second_resend_of_a_dead_letter_warns() {
+    let (_home, host) = with_queues();
+    let id = dead_letter(&host, "q", "late", b"x");
+    for is_warned in [false, true] {
+        let (code, _, talk) = oncue(&host, &["message", "resend", "oncue.dead-letter", &id]);
+        assert_eq!((code, talk.contains("already resent")), (0, is_warned));
+    }
+}
+
+#[test]
 fn a_resend_warns_about_an_unset_property_that_the_original_lacks() {
     let (_home, host) = with_queues();
     for (name, is_warned) in [("regoin", true), ("region", false)] {

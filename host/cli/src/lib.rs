@@ -138,6 +138,12 @@ fn report_parse_error(mut answer: clap::Error, arguments: &[String]) -> ExitCode
     }
     // Ignore write errors such as a closed pipe.
     let _ = answer.print();
+    if let Some(name) = args::tips::encoded_queue(&answer) {
+        let _ = writeln!(
+            io::stderr(),
+            "\n  tip: if this is an AMQP queue name, use its encoded form \"{name}\""
+        );
+    }
     if let Some(suggestion) = suggestion {
         let _ = writeln!(
             io::stderr(),

@@ -3,9 +3,12 @@
 //! A suggestion is made only after parsing has failed, and only the words before the next option
 //! are considered. Nothing is suggested in doubtful cases, because a wrong tip is worse than none.
 
-use clap::error::ErrorKind;
+use std::error::Error as _;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory};
 use oncue_core::message::MessageId;
+use oncue_core::names::{NameError, QueueName};
 
 use super::{Cli, synonyms};
 
@@ -46,6 +49,15 @@ pub(crate) fn removal_warning(syntax: &str) -> Option<&'static str> {
         "\"get\" removes a message from the queue; use \"browse QUEUE\" to read messages without \
          removing them, or \"queue show QUEUE\" to see the queue's attributes",
     )
+}
+
+/// Returns the encoded form of a queue name that `error` refuses, if the name is valid in AMQP.
+pub(crate) fn encoded_queue(error: &clap::Error) -> Option<QueueName> {
+    let cause = error.source()?.downcast_ref::<NameError>()?;
+    match error.get(ContextKind::InvalidValue)? {
+        ContextValue::String(name) if cause.is_about_queue() => QueueName::from_amqp(name).ok(),
+        _ => None,
+    }
 }
 
 /// Returns the name of an argument's value, or `None` if the argument takes no value.
@@ -254,6 +266,18 @@ mod tests {
         check("queue frobnicate x", None);
         check("plugin list everything", None);
         check("nonsense here", None);
+    }
+
+    #[test]
+    fn an_amqp_queue_name_gets_its_encoded_form_as_a_tip() {
+        let tip = |group: &str, name: &str| {
+            let refusal = Cli::try_parse_from(["oncue", group, "show", name]).err();
+            encoded_queue(&refusal.expect("a refusal")).map(|it| it.to_string())
+        };
+        assert_eq!(tip("queue", "é/1").as_deref(), Some("~c3~a9~2f1"));
+        assert_eq!(tip("queue", "a@b c").as_deref(), Some("a~40b~20c"));
+        assert_eq!(tip("queue", ""), None);
+        assert_eq!(tip("process", "a b"), None);
     }
 
     #[test]

@@ -154,11 +154,12 @@ pub(super) fn is_for_consumers(queue: &QueueView) -> bool {
 
 /// Returns the status label for a queue that is not running its handler.
 ///
-/// The label is "in use" if the queue is meant for external consumers and they are reading it, and
-/// "held" otherwise.
+/// The label is not "held" if the reason is that external consumers read the queue.
 pub(super) fn hold_word(queue: &QueueView) -> &'static str {
     match queue.reason.as_deref() {
-        Some("consumer-open" | "in-open-unit") if is_for_consumers(queue) => "in use",
+        Some("consumer-open" | "leased") => "in use",
+        Some("in-open-unit") if is_for_consumers(queue) => "in use",
+        Some("trigger-type-none") => "not triggered",
         _ => "held",
     }
 }

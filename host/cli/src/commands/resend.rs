@@ -69,13 +69,10 @@ fn check_unset(fields: &Map<String, Value>, unset: &[String]) -> Result<(), Fail
 /// Returns the names given to `--unset` that are neither properties nor AMQP headers of the
 /// message being resent.
 ///
-/// Returns an empty list if that message cannot be read, and leaves error reporting to the resend
-/// request.
-fn unknown_properties<'a>(context: &Context, args: &'a ResendArgs) -> Vec<&'a String> {
-    if args.unset.is_empty() {
-        return Vec::new();
-    }
-    let Some(original) = read_original(context, args) else {
+/// Returns an empty list if that message could not be read, and leaves error reporting to the
+/// resend request.
+fn unknown_properties<'a>(original: Option<&MessageJson>, args: &'a ResendArgs) -> Vec<&'a String> {
+    let Some(original) = original else {
         return Vec::new();
     };
     let is_unknown = |name: &&String| {
@@ -176,7 +173,8 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     let request = Request::post(&["queues", queue, "messages", &id, "resend"]);
     let request = request.query("remove", args.remove.then_some(true));
     // Read the original first, because --remove deletes it.
-    let unmatched = unknown_properties(context, args);
+    let before = read_original(context, args);
+    let unmatched = unknown_properties(before.as_ref(), args);
     let answer = context
         .client
         .ask(request.json(&edit).when_unknown(unknown))?;
@@ -185,6 +183,13 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
             "warning: --unset \"{name}\" matches no property of the original message. The copy \
              may still have the property that you meant to remove. Names are case-sensitive; \
              check the copy's properties"
+        ));
+    }
+    let record = before.and_then(|it| it.dead_letter);
+    if record.is_some_and(|it| it.resent) && answer["repeated"] != true {
+        context.screen.say(&format!(
+            "warning: dead letter {id} was already resent, so it may now be handled twice. To see \
+             its copies, run: oncue message lineage {id}"
         ));
     }
     if context.screen.is_json() {

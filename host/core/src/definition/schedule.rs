@@ -99,6 +99,14 @@ fn word<T: Copy + Default>(value: &Raw, words: &[(&str, T)], reader: &mut Reader
     T::default()
 }
 
+/// Returns an error message if `cron` ends with a time zone, which only the string form allows.
+fn misplaced_zone(cron: &str) -> Option<String> {
+    let name = zone(cron.split_whitespace().next_back()?).ok()?.name();
+    Some(format!(
+        "ends with a time zone; remove it, and set schedule.zone to \"{name}\""
+    ))
+}
+
 fn read_table(entries: &[(String, Raw)], reader: &mut Reader) -> Option<Schedule> {
     let before = reader.count();
     let mut cron = None;
@@ -136,6 +144,7 @@ fn read_table(entries: &[(String, Raw)], reader: &mut Reader) -> Option<Schedule
     let schedule = match cron.as_deref().map(|cron| Schedule::new(cron, in_zone)) {
         Some(Ok(schedule)) => Some(schedule),
         Some(Err(why)) => {
+            let why = cron.as_deref().and_then(misplaced_zone).unwrap_or(why);
             reader.within_key("cron", |reader| reader.fault(why));
             None
         }

@@ -203,6 +203,17 @@ fn secrets_are_granted_by_names_that_files_can_have() {
 }
 
 #[test]
+fn a_time_zone_in_the_cron_key_points_to_the_zone_key() {
+    check_queue(
+        r#"{"schedule": {"cron": "0 6 * * * Europe/London"}}"#,
+        &[
+            "\"schedule.cron\" ends with a time zone; remove it, and set schedule.zone to \
+             \"Europe/London\"",
+        ],
+    );
+}
+
+#[test]
 fn every_fault_of_a_schedule_and_of_the_alarms_is_named() {
     check_queue(
         r#"{"schedule": "0 0 30 2 *", "alarm-depth-high": 101, "alarm-depth-low": "no"}"#,
