@@ -30,6 +30,21 @@ const EXPIRY_MEMORY: Millis = 3_600_000;
 /// make the queue look healthy.
 const FAILURE_MEMORY: Millis = 60_000;
 
+/// The length of a [`Streak`] at which the queue counts as failing. One or two bad messages on a
+/// quiet queue are not an outage.
+const FAILING_STREAK: u8 = 3;
+
+/// Counts the separate occasions on which a queue has failed since its last success.
+///
+/// An occasion ends when the queue is empty and [`FAILURE_MEMORY`] has passed. Only queues whose
+/// dead letters may be consumed are counted, because dead letters that stay raise their own alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Streak {
+    /// The host's uptime at the first failure.
+    since: Millis,
+    length: u8,
+}
+
 /// The state of a queue at one alarm check.
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
@@ -82,7 +97,8 @@ impl MissedMessage {
             && facts.waiting_inputs == 0
             && facts.last_input_closed.is_none_or(is_long_ago);
         // Expiry takes a blocked queue below its trigger depth, but does not end the outage.
-        let was_held = self.was_blocked && has_handler(facts);
+        let has_trigger = facts.attributes.trigger != TriggerType::None;
+        let was_held = self.was_blocked && (has_handler(facts) || has_trigger);
         (was_held || expects_service(facts, seen.has_consumers) || awaits_consumers(facts))
             && (seen.is_blocked || (!self.was_blocked && (is_recent || is_deserted)))
     }
@@ -106,15 +122,22 @@ pub struct Stall {
     /// The latest message that expired unprocessed. It is remembered so that a stalled queue does
     /// not look healthy once all its messages have expired.
     pub missed: Option<MissedMessage>,
+    /// The failures since the last success. The caller must keep the streak when it drops an
+    /// [empty](Self::is_empty) stall, and restore it at the next failure.
+    pub streak: Option<Streak>,
     is_failing: bool,
     is_stalled: bool,
 }
 
 impl Stall {
-    /// Returns whether no stall is being tracked.
+    /// Returns whether no stall is being tracked. A streak alone needs no periodic check.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        let empty = Self {
+            streak: self.streak,
+            ..Self::default()
+        };
+        *self == empty
     }
 
     /// Returns how long the queue's pending work has made no progress, or `None` if no work is
@@ -170,6 +193,19 @@ impl Stall {
         ]
     }
 
+    /// Counts a new occasion of failure. If the streak is long enough, the queue counts as having
+    /// failed since the streak began.
+    fn extend_streak(&mut self, ran: Millis) {
+        let streak = self.streak.get_or_insert(Streak {
+            since: ran,
+            length: 0,
+        });
+        streak.length = streak.length.saturating_add(1);
+        if streak.length >= FAILING_STREAK {
+            self.first_failure = Some(streak.since);
+        }
+    }
+
     fn failing(&mut self, seen: &Observation<'_>, ran: Millis) -> Option<String> {
         let counts = seen.facts.counts;
         self.last_expiry
@@ -179,8 +215,16 @@ impl Stall {
         if (seen.has_failed || seen.was_failing) && seen.may_be_drained {
             self.last_failure = Some(ran);
         }
+        if seen.has_failed && seen.may_be_drained && self.first_failure.is_none() {
+            self.extend_streak(ran);
+        }
+        // Infrequent failures are remembered for longer, so that the alarm lasts between them.
+        let memory = match self.streak {
+            Some(streak) if streak.length >= FAILING_STREAK => EXPIRY_MEMORY,
+            _ => FAILURE_MEMORY,
+        };
         self.last_failure
-            .take_if(|time| ran.saturating_sub(*time) >= FAILURE_MEMORY);
+            .take_if(|time| ran.saturating_sub(*time) >= memory);
         if counts.depth() <= counts.delayed && !has_expired && self.last_failure.is_none() {
             self.first_failure = None;
             return None;
@@ -224,6 +268,8 @@ impl Stall {
                 return None;
             }
         }
+        // A restart resets the count, but the limit had already passed.
+        let lasted = lasted.max(limit);
         let counts = seen.facts.counts;
         let expired = match self.missed.is_some() {
             true => "; messages have expired",

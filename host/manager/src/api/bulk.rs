@@ -374,7 +374,9 @@ impl<'a> BulkUnit<'a> {
         if let Some((message, disposition)) = self.settles.last_mut()
             && let Disposition::Move { to, record, .. } = disposition
         {
+            let redriven = &shared.failing.redriven;
             let Ok(route) = shared.route(to) else {
+                redriven.add(to, &message.header, shared.now());
                 return Ok(self.keys.record(shared, to, message, None)?);
             };
             let is_remote = route.remote().is_some();
@@ -390,10 +392,12 @@ impl<'a> BulkUnit<'a> {
                 put
             };
             let Some(mut put) = replacement else {
+                redriven.add(to, &message.header, shared.now());
                 return Ok(());
             };
             put.dead_letter = record.take();
             route.address(&mut put);
+            redriven.add(&put.queue, &put.header, shared.now());
             // The envelope carries the key, because only the queue's home stores it.
             put.key.take_if(|_| is_remote);
             self.put_bytes += put.header.size;

@@ -20,10 +20,8 @@ use crate::contract::idempotency::scope_to_original;
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::reply::{NO_REQUEST, is_reply_queue, request_of};
 use crate::queues::declared::RedriveRoom;
+use crate::queues::redriven::RESENT_FROM;
 use crate::tasks::request_marks::deletion_if_marked;
-
-/// The property of a resent copy that holds the id of the original message.
-const RESENT_FROM: &str = "oncue-resent-from";
 
 /// The edits to apply when a message is resent.
 #[derive(Clone, Debug, Default)]

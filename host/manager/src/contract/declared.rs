@@ -168,6 +168,9 @@ pub(crate) enum Loss {
     Full,
     /// A `drop-head` queue dropped a redriven message to stay within its length limit.
     Redriven,
+    /// A message expired after an operator had redriven or resent it. This can happen on any kind
+    /// of queue.
+    RedrivenExpired,
     /// The message was deleted with its queue, because a store write failed while the message was
     /// being dead-lettered after a rejection.
     Unsaved,

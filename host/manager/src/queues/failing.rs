@@ -53,6 +53,7 @@ pub(crate) struct FailingQueues {
     /// letters.
     dead_letters: Mutex<BTreeMap<QueueName, BTreeMap<QueueName, FailuresView>>>,
     pub(crate) new_dead_letters: super::dead_letters::NewDeadLetters,
+    pub(crate) redriven: super::redriven::Redriven,
     pub(crate) last_errors: last_errors::LastErrors,
     pub(crate) repeated_deferrals: repeated_deferrals::RepeatedDeferrals,
     /// The state that decides when each queue's dead letters must be counted again.

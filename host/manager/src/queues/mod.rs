@@ -27,6 +27,7 @@ pub(crate) mod own_name;
 pub mod pending;
 mod plugin_pins;
 mod recent;
+pub(crate) mod redriven;
 pub(crate) mod reply_addresses;
 pub(crate) mod request_secret;
 pub(crate) mod rerouting;

@@ -4,7 +4,8 @@
 //! carries only start times across a restart. Each change is reported once: as an event, in the
 //! log, in the metrics, and to the queues that receive alarms.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use oncue_core::alarm::{Alarm, Change, News};
 use oncue_core::definition::Usage;
@@ -103,6 +104,17 @@ impl Alarms {
         })
     }
 
+    /// Returns the queues that had an alarm before the host restarted which has not recurred yet.
+    /// Returns `None` if there is no such alarm about any subject.
+    pub(super) fn previous_subjects(&self) -> Option<BTreeSet<QueueName>> {
+        let keys = self.before.keys().filter_map(|it| parse_stored_name(it));
+        let queues = keys.filter_map(|(subject, _)| match subject {
+            Subject::Queue(queue) => Some(queue),
+            _ => None,
+        });
+        (!self.before.is_empty()).then(|| queues.collect())
+    }
+
     pub(super) fn is_listed(&self, key: &(Subject, Alarm)) -> bool {
         self.listed.contains_key(key)
     }
@@ -191,7 +203,7 @@ impl Alarms {
             }
         };
         let view = alarm_view(&catalog.shared, &key, since, detail);
-        log(alarm, &view.detail, &view.cure, cleared);
+        log(alarm, &view, cleared);
         // `depth-low` is never cleared, and clearing `depth-high` carries the same information.
         if alarm != Alarm::DepthLow {
             self.receivers.send(catalog, &view, cleared, now);
@@ -206,6 +218,16 @@ impl Alarms {
             cleared,
             time: now,
         });
+    }
+
+    /// Logs an active alarm again and resends it to the queues that receive alarms. Call this when
+    /// the alarm has become critical.
+    pub(super) fn escalate(&mut self, catalog: &Catalog, key: &(Subject, Alarm), now: Timestamp) {
+        if let Some(listed) = self.listed.get(key) {
+            let view = alarm_view(&catalog.shared, key, listed.since, listed.detail.clone());
+            log(key.1, &view, false);
+            self.receivers.send(catalog, &view, false, now);
+        }
     }
 
     /// Returns the raised alarms, newest first.
@@ -257,7 +279,10 @@ fn alarm_view(
         since: shared.to_wall(since),
         detail,
         cure: cure(shared, subject, *alarm),
-        needs_a_person: alarm.needs_a_person(),
+        needs_a_person: match alarm {
+            Alarm::MessagesInDoubt => shared.databases.needs_operator.load(Ordering::Relaxed),
+            _ => alarm.needs_a_person(),
+        },
     }
 }
 
@@ -273,10 +298,10 @@ fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
         && state.depth() < state.attributes.load().max_depth
     {
         return "drain the queue faster, or replace it with one that has a higher limit. Deletion \
-                removes bindings that you may not see, so have an administrator list them first \
-                and restore them afterwards. To replace the queue, stop its publishers and delete \
-                it with \"oncue queue delete\" once it is empty. That command refuses a queue \
-                with unacknowledged messages. Then declare it with a higher x-max-length-bytes"
+                also removes the bindings, so list them first with \"oncue exchange bindings\" and \
+                restore them afterwards. To replace the queue, stop its publishers and delete it \
+                with \"oncue queue delete\" once it is empty. That command refuses a queue with \
+                unacknowledged messages. Then declare it with a higher x-max-length-bytes"
             .to_owned();
     }
     if let (Subject::Queue(queue), Alarm::DepthHigh | Alarm::QueueFull) = (subject, alarm)
@@ -287,11 +312,11 @@ fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
         && length <= state.attributes.load().max_depth
     {
         return "drain the queue faster, or replace it with one that has a higher limit. Deletion \
-                removes bindings that you may not see, so have an administrator list them first \
-                and restore them afterwards. To replace the queue, stop its publishers and delete \
-                it with \"oncue queue delete\" once it is empty. That command refuses a queue \
-                with unacknowledged messages. Then declare it with a higher x-max-length. \
-                Raising max-depth does not change x-max-length"
+                also removes the bindings, so list them first with \"oncue exchange bindings\" and \
+                restore them afterwards. To replace the queue, stop its publishers and delete it \
+                with \"oncue queue delete\" once it is empty. That command refuses a queue with \
+                unacknowledged messages. Then declare it with a higher x-max-length. Raising \
+                max-depth does not change x-max-length"
             .to_owned();
     }
     if let (Subject::Queue(queue), Alarm::NoProgress | Alarm::ServiceInterval) = (subject, alarm)
@@ -320,9 +345,14 @@ fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
     }
     if *subject == Subject::Host && alarm == Alarm::MessagesDropped {
         return "find the affected exchanges in the host's log. For each one, define the alternate \
-                exchange as durable, and bind a durable queue to it. This alarm clears an hour \
-                after the last dropped message"
+                exchange, and bind a durable queue to it. This alarm clears an hour after the \
+                last dropped message"
             .to_owned();
+    }
+    if alarm == Alarm::StoreDamaged
+        && let Some(fix) = super::declared::repair::alarm_fix(shared)
+    {
+        return fix;
     }
     alarm.cure(subject.name())
 }
@@ -338,7 +368,7 @@ fn cure_after_expiry(shared: &ManagerState, queue: &QueueName, alarm: Alarm) -> 
             "see the last failure (oncue queue list) and fix its cause. The failed messages have \
              become dead letters or have expired; put expired messages again if they are still \
              needed. This alarm clears when a message succeeds, or once no message has failed for \
-             a minute and none has expired for an hour"
+             a minute (an hour, if the failures were infrequent) and none has expired for an hour"
                 .to_owned(),
         ),
         Alarm::NoProgress if state.attributes.load().usage == Usage::Transmission => Some(format!(
@@ -350,13 +380,13 @@ fn cure_after_expiry(shared: &ManagerState, queue: &QueueName, alarm: Alarm) -> 
     }
 }
 
-fn log(alarm: Alarm, detail: &str, cure: &str, cleared: bool) {
-    let name = alarm.as_str();
+fn log(alarm: Alarm, view: &AlarmView, cleared: bool) {
+    let (name, detail, cure) = (alarm.as_str(), view.detail.as_str(), view.cure.as_str());
     if cleared {
         tracing::info!(alarm = name, detail, "alarm cleared");
     } else if alarm == Alarm::DepthLow {
         tracing::info!(alarm = name, detail, "alarm");
-    } else if alarm.needs_a_person() {
+    } else if view.needs_a_person {
         tracing::error!(alarm = name, detail, cure, "alarm");
     } else {
         tracing::warn!(alarm = name, detail, cure, "alarm");

@@ -31,6 +31,7 @@ impl Manager {
             self.commands.waiting.push_back(command);
         } else {
             self.advance_commands(now);
+            self.recheck_saved_alarms(&command, now);
             self.answer(command, now);
         }
     }

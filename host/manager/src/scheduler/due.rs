@@ -12,6 +12,7 @@ use oncue_store::{Due, DueWhat, StoreError};
 
 use super::catalog::Catalog;
 use super::context::Context;
+use super::expiry_log::ExpiryLog;
 use super::progress_alarms::Stalls;
 use crate::observe::metrics::By;
 use crate::observe::traces::Span;
@@ -47,6 +48,7 @@ pub(crate) struct DueMessages {
     is_grace_owed: bool,
     grace_until: Option<Timestamp>,
     keeps_expired_dead_letters: bool,
+    log: ExpiryLog,
 }
 
 impl DueMessages {
@@ -56,6 +58,7 @@ impl DueMessages {
             is_grace_owed: lease_grace > 0,
             grace_until: None,
             keeps_expired_dead_letters,
+            log: ExpiryLog::default(),
         }
     }
 
@@ -83,6 +86,7 @@ impl DueMessages {
         stalls: &mut Stalls,
         now: Timestamp,
     ) -> Option<Timestamp> {
+        self.log.write_if_due(now);
         if cx.catalog.host.store_stopped {
             // A running grace period is not extended, or a flapping database would stop all timers.
             self.is_grace_owed = self.grace > 0 && self.grace_until.is_none();
@@ -100,7 +104,7 @@ impl DueMessages {
                 return Some(now.after(super::declared::RECHECK));
             }
             let owner = cx.shared.new_owner();
-            let dues = match claim_batch(cx, stalls, owner, now) {
+            let dues = match claim_batch(cx, stalls, &mut self.log, owner, now) {
                 Ok(None) => return next,
                 Ok(Some(dues)) => dues,
                 Err(error) => {
@@ -149,7 +153,13 @@ impl DueMessages {
 
     /// Decides what happens to a message whose delay, lease or time to live has ended, and adds its
     /// trace spans to `spans`.
-    fn settle(&self, cx: &Context, stalls: &mut Stalls, due: Due, spans: &mut Vec<Span>) -> Settle {
+    fn settle(
+        &mut self,
+        cx: &Context,
+        stalls: &mut Stalls,
+        due: Due,
+        spans: &mut Vec<Span>,
+    ) -> Settle {
         let (queue, message, what) = (due.queue, due.message, due.what);
         let sequence = message.header.id.sequence;
         let free = Disposition::Requeue(message.attempts);
@@ -172,6 +182,7 @@ impl DueMessages {
                     };
                 }
                 note_expiry(cx, stalls, &queue, &message);
+                self.log.note(cx, &queue, &message);
                 cx.shared.metrics.expired.add(1);
                 Disposition::Remove
             }
@@ -233,6 +244,15 @@ fn note_expiry(cx: &Context, stalls: &mut Stalls, queue: &QueueName, message: &M
     stalls.message_expired(cx, queue, message.attempts.deferred_since.is_some());
 }
 
+/// Returns whether a client declared `queue`, and its expired messages are deleted instead of being
+/// dead-lettered.
+fn drops_declared_expiries(cx: &Context, queue: &QueueName) -> bool {
+    cx.shared.queue_state(queue).is_some_and(|state| {
+        let is_reliable = (state.declared.as_ref()).is_some_and(|it| !it.may_be_outdated);
+        is_reliable && !state.has_dead_letter_exchange()
+    })
+}
+
 /// Locks and returns a batch of messages whose delay, lease or time to live has ended. Returns
 /// `None` if there are none.
 ///
@@ -241,6 +261,7 @@ fn note_expiry(cx: &Context, stalls: &mut Stalls, queue: &QueueName, message: &M
 fn claim_batch(
     cx: &Context,
     stalls: &mut Stalls,
+    log: &mut ExpiryLog,
     owner: OwnerId,
     now: Timestamp,
 ) -> Result<Option<Vec<Due>>, StoreError> {
@@ -264,6 +285,9 @@ fn claim_batch(
                 continue;
             }
             let queue = due.queue.clone();
+            if drops_declared_expiries(cx, &queue) {
+                log.note(cx, &queue, &due.message);
+            }
             let was_deferred = due.message.attempts.deferred_since.is_some();
             match shared.unless_declared_expiry(owner, due) {
                 Some(due) => batch.push(due),

@@ -22,7 +22,7 @@ pub(super) enum Urgency {
 
 /// Returns whether the queue's messages are waiting because a handler, channel or worker is
 /// unavailable.
-fn is_stuck(entry: &QueueEntry) -> bool {
+pub(super) fn is_stuck(entry: &QueueEntry) -> bool {
     entry.counts.depth() > 0
         && match entry.reason {
             Some("no-channel" | "channel-stopped" | "channel-retrying") => true,

@@ -264,6 +264,9 @@ impl Manager {
             Event::InDoubt(doubts) => self.databases.add_doubts(doubts, now),
             Event::DatabaseFailed(name) => self.databases.suspect(name),
             Event::WriteRefused(name, retry) => self.databases.write_refused(&name, retry, now),
+            Event::DatabaseStorageFailed(name, why) => {
+                self.databases.storage_failed(&name, why, now);
+            }
             Event::CircuitChanged(target) => self.targets.refresh(cx, &target, now),
             Event::TaskEnded(_) if canary("forget-step-68") => {}
             Event::TaskEnded(end) => self.task_ended(*end, now),
@@ -417,7 +420,7 @@ impl Manager {
 
     /// Updates all of a queue's alarms, including those for a queue that is stalled or keeps
     /// failing. Called periodically.
-    fn check_all_alarms(&mut self, queue_state: &QueueState, now: Timestamp) {
+    pub(super) fn check_all_alarms(&mut self, queue_state: &QueueState, now: Timestamp) {
         let (queue, ran) = (&queue_state.name, self.cx.ran);
         self.check_alarms(queue, now);
         let had_missed = self.stalls.missed_for(ran, queue).is_some();
@@ -440,10 +443,10 @@ impl Manager {
             time: now,
             ran: self.cx.ran,
         };
-        let mut watch = entry.watch;
+        let (mut watch, consumed) = (entry.watch, &self.cx.consumed);
         let missed_for = self.stalls.missed_for(both.ran, queue);
-        let handler_has_missed = missed_for.is_some() && entry.attributes.process.is_some();
-        let has_work = entry.counted() > 0 || handler_has_missed;
+        let needs_handler = || entry.attributes.process.is_some() || !consumed.contains(entry);
+        let has_work = entry.counted() > 0 || (missed_for.is_some() && needs_handler());
         // A component that appears missing may exist until the plugins directory has been read.
         let is_known = has_work && !self.cx.catalog.plugins_awaited;
         let unserved = is_known.then(|| self.cx.catalog.unserved(entry)).flatten();

@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::alarm::Alarm;
-use oncue_core::alarm::progress::{MissedMessage, Observation, Stall, is_missed, is_stopped};
+use oncue_core::alarm::progress::{
+    MissedMessage, Observation, Stall, Streak, is_missed, is_stopped,
+};
 use oncue_core::definition::Usage;
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
@@ -21,6 +23,9 @@ use crate::queues::QueueState;
 #[derive(Default)]
 pub(crate) struct Stalls {
     by_queue: BTreeMap<QueueName, Stall>,
+    /// The streaks of failures of the queues that have no entry in `by_queue`. They are kept apart
+    /// so that the periodic check does not visit these queues.
+    streaks: BTreeMap<QueueName, Streak>,
     /// The queues on which a message has expired while being retried. Each entry is cleared when
     /// that queue's alarms are next checked.
     newly_expired: BTreeSet<QueueName>,
@@ -73,6 +78,9 @@ impl Stalls {
             return self.end(cx, queue, now);
         };
         let mut stall = self.by_queue.remove(queue).unwrap_or_default();
+        if has_failed && stall.streak.is_none() {
+            stall.streak = self.streaks.remove(queue);
+        }
         // The queue's new home reports on it from now on.
         stall
             .missed
@@ -85,7 +93,7 @@ impl Stalls {
             may_be_drained: (has_failed || was_failing) && may_be_drained(cx, entry),
             // People get single replies and dead letters without meaning to consume the rest.
             has_consumers: has_consumers(cx, entry) && !dead_letters.has_only_dead_letters(queue),
-            is_blocked: has_missed && (is_blocked(&cx.catalog, entry) || channels.holds(entry)),
+            is_blocked: has_missed && (is_blocked(cx, entry) || channels.holds(entry)),
             now,
             is_explained: EXPLANATIONS.iter().any(|alarm| entry.watch.has(*alarm)),
             was_stalled: was_stalled
@@ -102,6 +110,8 @@ impl Stalls {
         }
         if !stall.is_empty() {
             self.by_queue.insert(queue.clone(), stall);
+        } else if let Some(streak) = stall.streak {
+            self.streaks.insert(queue.clone(), streak);
         }
         cx.report_alarms(queue, changes.into_iter().flatten(), now);
     }
@@ -128,13 +138,14 @@ impl Stalls {
     /// handler deferred does count.
     pub(super) fn message_expired(&mut self, cx: &Context, queue: &QueueName, was_deferred: bool) {
         let now = cx.shared.now();
+        let is_awaited = |entry: &QueueEntry| has_consumers(cx, entry) || lacks_process(cx, entry);
         if let Some(entry) = cx.catalog.queues.get(queue)
             && !is_delay_queue(cx, entry)
-            && (was_deferred || is_missed(&cx.catalog.facts(entry), has_consumers(cx, entry), now))
+            && (was_deferred || is_missed(&cx.catalog.facts(entry), is_awaited(entry), now))
         {
             // A channel reports no successes, so its outage lasts only while it cannot send.
             let was_blocked =
-                entry.attributes.usage == Usage::Transmission || is_blocked(&cx.catalog, entry);
+                entry.attributes.usage == Usage::Transmission || is_blocked(cx, entry);
             self.remember_missed(cx.ran, queue, was_blocked);
         }
     }
@@ -182,6 +193,7 @@ impl Stalls {
     /// Clears the alarms that report `queue` as stalled or failing. Called when the queue processes
     /// a message successfully or is deleted.
     pub(super) fn end(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
+        self.streaks.remove(queue);
         if let Some(stall) = self.by_queue.remove(queue) {
             self.newly_expired.remove(queue);
             cx.losses.forget_expiries(queue);
@@ -220,8 +232,19 @@ fn is_delay_queue(cx: &Context, entry: &QueueEntry) -> bool {
         && !is_stopped(&cx.catalog.facts(entry))
 }
 
-/// Returns whether an operator has stopped the queue, or its handler cannot start.
-fn is_blocked(catalog: &Catalog, entry: &QueueEntry) -> bool {
+/// Returns whether the queue has a trigger, but no process and no sign of consumers. A queue that
+/// an AMQP client declared is meant for consumers, so it needs no process.
+fn lacks_process(cx: &Context, entry: &QueueEntry) -> bool {
+    entry.attributes.process.is_none()
+        && !cx.consumed.contains(entry)
+        && cx.catalog.unserved(entry).is_some()
+        && (cx.shared.queue_state(&entry.name)).is_some_and(|it| it.declared.is_none())
+}
+
+/// Returns whether an operator has stopped the queue, or its handler is missing or cannot start.
+pub(super) fn is_blocked(cx: &Context, entry: &QueueEntry) -> bool {
+    let catalog = &cx.catalog;
     is_stopped(&catalog.facts(entry))
         || (entry.attributes.process.is_some() && catalog.unserved(entry).is_some())
+        || lacks_process(cx, entry)
 }

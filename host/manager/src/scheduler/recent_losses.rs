@@ -16,6 +16,7 @@ use super::alarms::Subject;
 use super::context::Context;
 use super::progress_alarms::Stalls;
 use crate::contract::declared::Loss;
+use crate::queues::redriven::RedrivenRange;
 
 /// How long lost messages or lost database commits are remembered for their alarms, in
 /// milliseconds.
@@ -57,6 +58,9 @@ pub(crate) struct SavedLosses {
     /// idempotency keys may have expired, and duplicates go undetected.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     late_puts: BTreeMap<QueueName, Timestamp>,
+    /// The redriven messages whose expiry would be a loss.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    redriven: BTreeMap<QueueName, RedrivenRange>,
 }
 
 impl SavedLosses {
@@ -127,6 +131,11 @@ impl RecentLosses {
         !self.databases.is_empty() || !self.late_puts.is_empty()
     }
 
+    /// Returns the databases that have recently lost commits, or may have.
+    pub(super) fn databases_with_lost_commits(&self) -> BTreeSet<DatabaseName> {
+        self.databases.keys().cloned().collect()
+    }
+
     /// Records that `queues` may have received duplicate messages during recovery. Returns an alarm
     /// text for each queue affected within the last hour.
     pub(super) fn update_late_puts(
@@ -187,6 +196,7 @@ pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLos
     }
     cx.shared.declared.losses.restore(saved.queues.clone());
     cx.shared.alternate_losses.restore(saved.exchanges.clone());
+    cx.shared.failing.redriven.restore(saved.redriven.clone());
     cx.losses = RecentLosses {
         expiries: saved.expiries.clone(),
         missed: saved.missed.clone(),
@@ -210,6 +220,7 @@ pub(super) fn save(cx: &mut Context, now: Timestamp) -> SavedLosses {
         missed: losses.missed.clone(),
         databases: losses.databases.clone(),
         late_puts: losses.late_puts.clone(),
+        redriven: cx.shared.failing.redriven.snapshot(now),
     };
     losses.saved.clone()
 }
@@ -229,6 +240,7 @@ pub(super) fn has_unsaved(cx: &Context) -> bool {
         cx.alarms.is_listed(&key)
     });
     is_ahead(&queues, &saved.queues, |it| it.2)
+        || cx.shared.failing.redriven.snapshot(cx.shared.now()) != saved.redriven
         || is_ahead(&exchanges, &saved.exchanges, |it| *it)
         || is_ahead(&expiries, &saved.expiries, |it| *it)
         || is_ahead(&cx.losses.late_puts, &saved.late_puts, |it| *it)

@@ -43,6 +43,8 @@ pub(crate) struct Sweep {
     /// All queues. The current sweep has already visited those before index `at`.
     queue_states: Vec<Arc<QueueState>>,
     at: usize,
+    /// Whether every queue has been checked at least once since the host started.
+    pub(super) has_finished_round: bool,
 }
 
 impl Sweep {
@@ -53,6 +55,7 @@ impl Sweep {
             next: now.after(period),
             queue_states: Vec::new(),
             at: 0,
+            has_finished_round: false,
         }
     }
 
@@ -90,6 +93,7 @@ impl Sweep {
         let is_complete = self.at >= self.queue_states.len();
         if is_complete {
             self.at = 0;
+            self.has_finished_round = true;
         }
         is_complete
     }

@@ -139,9 +139,12 @@ pub(super) fn explain_declared(catalog: &Catalog, entry: &QueueEntry, view: &mut
         return;
     };
     match view.reason {
+        Some("no-process") if catalog.shared.consumers.count(&entry.name) > 0 => {
+            view.sentence = format!("queue \"{}\" is in use: {why}", entry.name);
+        }
         Some("no-process") => view.sentence = format!("queue \"{}\" is held: {why}", entry.name),
-        // These reasons hold back only tasks, and the queue has none.
-        Some("consumer-open" | "in-open-unit") => {
+        // This reason holds back only tasks, and the queue has none.
+        Some("in-open-unit") => {
             view.sentence = view.sentence.replacen(" is held: ", " is in use: ", 1);
         }
         _ => {}

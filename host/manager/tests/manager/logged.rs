@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 
-use oncue_core::declared::ArgumentValue::Boolean;
+use oncue_core::declared::ArgumentValue::{Boolean, Integer};
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::consumer::Subscribe;
@@ -202,4 +202,18 @@ fn a_deletion_with_if_empty_logs_the_unacknowledged_messages_that_it_discards() 
         });
         assert_eq!(lines.len(), unacked, "{lines:?}");
     }
+}
+
+#[test]
+fn the_expiry_of_an_empty_queue_is_logged_only_if_it_has_bindings() {
+    let lines = logged("x-expires", || {
+        let mut rig = Rig::new();
+        for queue in ["bound", "unbound"] {
+            crate::declared::declare(&mut rig, queue, &[("x-expires", Integer(1_000))]);
+        }
+        crate::exchanges::bind(&mut rig, "amq.direct", "bound", "key");
+        rig.advance(1_000);
+    });
+    assert_eq!(lines.len(), 1, "{lines:?}");
+    assert!(lines[0].contains("its bindings"), "{lines:?}");
 }

@@ -265,6 +265,13 @@ impl Manager {
                 let unserved = self.unserved_clause(entry).unwrap_or_default();
                 format!("queue \"{name}\" is idle: {why}{unserved}")
             }
+            // These reasons keep only tasks from starting. Applications still get the messages.
+            HoldReason::TriggerTypeNone if self.serves_consumers(entry) => {
+                format!("queue \"{name}\" is not triggered: {why}")
+            }
+            HoldReason::ConsumerOpen { .. } | HoldReason::Leased(_) => {
+                format!("queue \"{name}\" is in use: {why}")
+            }
             _ => format!("queue \"{name}\" is held: {why}"),
         };
         sentence.extend(machines.describe(&cx.catalog, name, reason, now));

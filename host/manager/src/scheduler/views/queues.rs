@@ -14,6 +14,7 @@ use crate::contract::error::ApiError;
 use crate::contract::plugin::consumed_outputs;
 use crate::contract::status::{QueueFilter, QueuePage, QueuePlace, QueueSort, QueueView};
 use crate::queues::ManagerState;
+use crate::scheduler::alarms::Subject;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::declared::warnings::declaration_warnings;
 use crate::scheduler::failure_views::{Urgency, urgency};
@@ -91,6 +92,10 @@ impl Manager {
         let oldest = self.shared.store.oldest(&entry.name, 0);
         let is_damaged = self.shared.store.damaged_messages(&entry.name) > 0;
         let damage = is_damaged.then_some(Alarm::StoreDamaged.as_str());
+        let target = entry.attributes.target.name_for(&entry.name);
+        let circuit = target.map(|name| (Subject::Target(name), Alarm::CircuitOpen));
+        let circuit = circuit.filter(|key| self.cx.alarms.is_listed(key));
+        let inherited = damage.into_iter().chain(circuit.map(|key| key.1.as_str()));
         let catalog = &self.cx.catalog;
         let unserved = unserved_warning(catalog, entry);
         let unserved_reason = unserved.as_ref().and_then(|_| catalog.unserved(entry));
@@ -113,7 +118,7 @@ impl Manager {
             oldest_message_age: None,
             oldest_message_unread: None,
             stalled_for: self.stalls.duration(self.cx.ran, &entry.name),
-            alarms: self.cx.alarms.of_queue(&entry.name).chain(damage).collect(),
+            alarms: Vec::from_iter(self.cx.alarms.of_queue(&entry.name).chain(inherited)),
             next_scheduled: self.schedules.next_here(&self.shared, entry, now),
             warnings: queue_warnings(catalog, entry, unserved),
             unserved: unserved_reason.as_ref().map(reason_code),

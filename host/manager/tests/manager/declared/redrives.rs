@@ -146,6 +146,40 @@ fn a_redriven_message_with_a_new_id_raises_an_alarm_when_it_is_pushed_out() {
     assert!(loss(&mut rig).expect("an alarm").contains("redriven"));
 }
 
+#[test]
+fn a_redrive_with_a_new_id_raises_no_alarm_when_the_backlog_expires() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-max-priority", Integer(255))]);
+    rig.define("q", &[("default-expiry", "20s")]);
+    rig.put("q", "older");
+    let header = rig.browse("q")[0].message.header.clone();
+    let reason = DeadLetterReason::Undeliverable;
+    let letter = ExportedLetter {
+        id: header.id,
+        body: "a".into(),
+        options: PutOptions {
+            priority: Some(9),
+            ..PutOptions::default()
+        },
+        put_time: None,
+        expires: Some(header.put_time.after(3_600_000)),
+        hop_count: 0,
+        record: *DeadLetter::of_channel(reason, name("q"), String::new(), Timestamp(0)),
+    };
+    let (handle, dead) = (rig.handle.clone(), name("oncue.dead-letter"));
+    let (api, all) = (handle.dead_letters(), VisibleQueues::default());
+    let imported = rig.ask(api.import(&dead, vec![letter], "", None, &all));
+    assert_eq!(imported.expect("an import").imported, 1);
+    let old_id = rig.browse("oncue.dead-letter")[0].message.header.id;
+    rig.put("q", "backlog");
+    rig.advance(10_000);
+    assert_eq!(redrive(&mut rig), (1, 0));
+    rig.advance(15_000);
+    assert_eq!(loss(&mut rig), None);
+    assert_eq!(rig.bodies("q"), ["a"]);
+    assert_ne!(rig.browse("q")[0].message.header.id, old_id);
+}
+
 /// Imports dead letters of queue `q`, and returns how many were new.
 fn import_to(rig: &mut Rig, queue: &str, bodies: &[&'static str]) -> Result<u64, Code> {
     let reason = DeadLetterReason::Rejected;

@@ -109,3 +109,14 @@ fn an_empty_queue_says_that_its_process_is_undefined() {
     assert!(explained.sentence.contains("\"typo\""), "{explained:?}");
     assert!(!served(&[]).explain("q").sentence.contains("no handler"));
 }
+
+#[test]
+fn a_queue_that_applications_can_read_is_not_called_held() {
+    for (get, is_held) in [("enabled", false), ("disabled", true)] {
+        let mut rig = served(&[("trigger", "none"), ("get", get)]);
+        let explained = rig.explain("q");
+        assert_eq!(explained.verdict, "hold");
+        assert_eq!(explained.reason, Some("trigger-type-none"));
+        assert_eq!(explained.sentence.contains("is held"), is_held);
+    }
+}

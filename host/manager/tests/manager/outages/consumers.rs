@@ -80,6 +80,16 @@ fn a_consumer_that_is_gone_raises_an_alarm_that_survives_a_restart() {
 }
 
 #[test]
+fn a_stall_is_not_reported_as_shorter_than_its_limit_after_a_restart() {
+    let mut rig = abandoned();
+    pass(&mut rig, 2 * STEPS, &mut |_| {});
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.advance(1);
+    let detail = rig.alarm("no-progress").unwrap().detail;
+    assert!(!detail.contains("at least 0s"), "{detail}");
+}
+
+#[test]
 fn a_consumer_that_does_not_return_after_a_restart_raises_an_alarm() {
     let mut rig = abandoned();
     consume(&mut rig);

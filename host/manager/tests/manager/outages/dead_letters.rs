@@ -192,3 +192,36 @@ fn an_earlier_get_of_a_dead_letter_does_not_make_later_rejections_an_outage() {
     });
     assert_eq!(rig.queue("source").alarms, ["queue-dead-letters"]);
 }
+
+/// Fails one message, drains its dead letter and waits for several minutes. Returns whether
+/// `queue-failing` is then raised.
+fn fail_and_wait(rig: &mut Rig) -> bool {
+    reject_one(rig);
+    consume(rig);
+    pass(rig, STEPS, &mut |_| {});
+    rig.alarm("queue-failing").is_some()
+}
+
+#[test]
+fn infrequent_failures_with_drained_dead_letters_raise_an_alarm_until_a_success() {
+    let mut rig = with_backout_queue();
+    for _ in 0..2 {
+        let raised = [(); 4].map(|()| fail_and_wait(&mut rig));
+        assert_eq!(raised, [false, false, true, true]);
+        rig.put("source", "m");
+        rig.run_all();
+        pass(&mut rig, 2, &mut |_| {});
+        assert!(rig.alarm("queue-failing").is_none());
+    }
+}
+
+#[test]
+fn infrequent_failures_between_successes_raise_no_alarm() {
+    let mut rig = with_backout_queue();
+    for _ in 0..4 {
+        assert!(!fail_and_wait(&mut rig));
+        rig.put("source", "m");
+        rig.run_all();
+        pass(&mut rig, 2, &mut |_| {});
+    }
+}

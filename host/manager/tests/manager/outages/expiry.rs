@@ -180,3 +180,12 @@ fn a_full_batch_that_expires_on_a_stopped_queue_raises_an_alarm() {
         rig.define("q", &[("get", "enabled")]);
     });
 }
+
+#[test]
+fn expiry_does_not_hide_that_a_triggered_queue_has_no_process() {
+    let mut rig = Rig::new();
+    rig.define("q", &[("trigger", "first"), EXPIRES]);
+    check_outage(&mut rig, ("held-by-error", "q"), put_and_expire, |rig| {
+        rig.define("q", &[NO_TRIGGER]);
+    });
+}

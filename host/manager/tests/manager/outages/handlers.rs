@@ -171,6 +171,14 @@ fn an_open_circuit_raises_an_alarm() {
 }
 
 #[test]
+fn a_queue_lists_the_open_circuit_of_its_target() {
+    let mut rig = crate::circuits::outage(&[], 5);
+    pass(&mut rig, 2, &mut |rig| fail_all(rig, retry));
+    rig.define("idle", &[("target.name", "bank")]);
+    assert_eq!(rig.queue("idle").alarms, ["circuit-open"]);
+}
+
+#[test]
 fn failures_among_successes_raise_no_alarm() {
     let mut rig = served(&[("retry.initial", "1h"), ("retry.max", "1h")]);
     pass(&mut rig, STEPS, &mut |rig| {

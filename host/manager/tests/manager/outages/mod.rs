@@ -7,6 +7,8 @@ mod dead_letters;
 mod expiry;
 mod handlers;
 mod host;
+mod redriven;
+mod saved_alarms;
 mod schedules;
 
 use oncue_core::outcome::{CallEnd, Failure};

@@ -1,0 +1,100 @@
+//! Recognizes the messages that an operator has redriven or resent, so that their expiry raises an
+//! alarm.
+//!
+//! A redriven message carries no mark. Each queue therefore has one range of sequence numbers that
+//! covers its redriven messages. The range may also cover messages that were put between them.
+
+use std::collections::BTreeMap;
+
+use oncue_core::message::{Header, Sequence};
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+/// The property of a resent copy that holds the id of the original message.
+pub(crate) const RESENT_FROM: &str = "oncue-resent-from";
+
+/// The maximum number of queues that have a range. The range that expires first makes room.
+const MAX_QUEUES: usize = 1_000;
+
+/// How long a range is kept after its last expiry time, because the scheduler may be late.
+const KEPT_FOR: Millis = 3_600_000;
+
+/// The range of a queue's redriven messages that can expire. It is stored in the checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RedrivenRange {
+    first: Sequence,
+    last: Sequence,
+    /// The latest expiry time of these messages.
+    until: Timestamp,
+}
+
+impl RedrivenRange {
+    fn is_live(&self, now: Timestamp) -> bool {
+        now.since(self.until) < KEPT_FOR
+    }
+}
+
+/// The redriven messages that can expire, by destination queue.
+#[derive(Debug, Default)]
+pub(crate) struct Redriven(Mutex<BTreeMap<QueueName, RedrivenRange>>);
+
+impl Redriven {
+    /// Records that a message is about to be redriven to `queue`.
+    pub(crate) fn add(&self, queue: &QueueName, header: &Header, now: Timestamp) {
+        let Some(until) = header.expires.filter(|end| !end.is_never()) else {
+            return;
+        };
+        let (first, last) = (header.id.sequence, header.id.sequence);
+        let mut ranges = self.0.lock();
+        if let Some(range) = ranges.get_mut(queue).filter(|range| range.is_live(now)) {
+            range.first = range.first.min(first);
+            range.last = range.last.max(last);
+            range.until = range.until.max(until);
+            return;
+        }
+        ranges.retain(|_, range| range.is_live(now));
+        if ranges.len() >= MAX_QUEUES {
+            let earliest = ranges.iter().min_by_key(|(_, range)| range.until);
+            if let Some(name) = earliest.map(|(name, _)| name.clone()) {
+                ranges.remove(&name);
+            }
+        }
+        ranges.insert(queue.clone(), RedrivenRange { first, last, until });
+    }
+
+    /// Returns whether a message on `queue` was resent, or may have been redriven.
+    pub(crate) fn covers(&self, queue: &QueueName, header: &Header) -> bool {
+        let range = self.0.lock().get(queue).copied();
+        range.is_some_and(|it| (it.first..=it.last).contains(&header.id.sequence))
+            || header.properties.iter().any(|it| it.0 == RESENT_FROM)
+    }
+
+    /// Removes the outdated ranges and returns the others.
+    pub(crate) fn snapshot(&self, now: Timestamp) -> BTreeMap<QueueName, RedrivenRange> {
+        let mut ranges = self.0.lock();
+        ranges.retain(|_, range| range.is_live(now));
+        ranges.clone()
+    }
+
+    pub(crate) fn restore(&self, saved: BTreeMap<QueueName, RedrivenRange>) {
+        *self.0.lock() = saved;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_removes_outdated_ranges() {
+        let (first, last, until) = (Sequence(1), Sequence(2), Timestamp(1_000));
+        let range = RedrivenRange { first, last, until };
+        let redriven = Redriven::default();
+        redriven.restore(BTreeMap::from([(QueueName::replies(), range)]));
+        assert_eq!(redriven.snapshot(until.after(KEPT_FOR - 1)).len(), 1);
+        assert!(redriven.snapshot(until.after(KEPT_FOR)).is_empty());
+        assert!(redriven.0.lock().is_empty());
+    }
+}
