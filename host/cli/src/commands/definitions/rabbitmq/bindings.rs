@@ -80,7 +80,9 @@ impl Import {
             None | Some("queue") => {
                 let queue = QueueName::from_amqp(text(entry, "destination").unwrap_or_default());
                 let queue = queue.ok().filter(|it| topology.declared.contains_key(it));
-                Destination::Queue(queue.ok_or("its queue is not imported")?)
+                let missing = "its queue is not imported; if the host has it, use \"oncue exchange \
+                    bind\"";
+                Destination::Queue(queue.ok_or(missing)?)
             }
             Some(other) => {
                 return Err(format!(
@@ -89,21 +91,21 @@ impl Import {
             }
         };
         check_arguments(entry)?;
-        if fields(entry, "arguments")
-            .iter()
-            .any(|(_, value)| is_binary(value))
-        {
-            let reason = "an argument of this binding is not UTF-8, so the export does not have \
-                its exact value; have the client create this binding";
+        let values = fields(entry, "arguments").iter().map(|(_, value)| value);
+        if values.chain(entry.get("routing_key")).any(is_binary) {
+            let reason = "an argument or the key of this binding is not UTF-8, so the export does \
+                not have its exact value; have the client create this binding";
             return Err(reason.to_owned());
         }
-        // RabbitMQ exports both an argument without a value and this text as "undefined".
-        let exact =
-            |value: &Raw| Argument::of_raw(value).filter(|_| *value != Raw::text("undefined"));
+        // RabbitMQ exports both an argument without a value and this text as "undefined". It exports
+        // a decimal as SCALE.DIGITS, so 19.99 cannot be told from the float 2.1999.
+        let is_exact = |it: &Raw| *it != Raw::text("undefined") && !matches!(it, Raw::Float(_));
+        let exact = |value: &Raw| Argument::of_raw(value).filter(|_| is_exact(value));
         let arguments = fields(entry, "arguments").iter();
         let arguments = arguments.map(|(name, value)| Some((name.clone(), exact(value)?)));
         let inexact = "this binding has an argument value that cannot be imported (a list, a \
-            table, a very large number or \"undefined\"); have the client create this binding";
+            table, a fraction, a very large number or \"undefined\"); have the client create this \
+            binding";
         let key = text(entry, "routing_key").unwrap_or_default();
         Ok(Some(Binding {
             arguments: Arguments(arguments.collect::<Option<_>>().ok_or(inexact)?),

@@ -164,6 +164,18 @@ fn a_binding_with_a_binary_argument_is_skipped() {
     assert!(import.topology.bindings.is_empty());
 }
 
+#[test]
+fn a_binding_with_a_number_that_may_be_a_decimal_is_skipped() {
+    let import = import_of(
+        r#"{"queues": [{"name": "q"}], "bindings": [
+        {"source": "amq.headers", "destination": "q", "arguments": {"fee": 2.1999}},
+        {"source": "amq.headers", "destination": "q", "arguments": {"fee": 2.0}},
+        {"source": "amq.headers", "destination": "q", "arguments": {"fee": 20}}]}"#,
+    );
+    assert_eq!(import.skipped.len(), 2);
+    assert_eq!(import.topology.bindings.len(), 1);
+}
+
 fn import_of(file: &str) -> Import {
     let file: Raw = serde_json::from_str(file).expect("JSON");
     convert(&file, Some("/")).expect("an import")
