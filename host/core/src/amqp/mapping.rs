@@ -185,17 +185,26 @@ impl Publication {
     /// `None` removes the entry.
     ///
     /// The keys are the property names that handlers see ([`Self::text_properties`]). An invalid
-    /// value for a basic property, such as one that is too long, removes that property.
+    /// value for a basic property, such as one that is too long, becomes a header instead.
     #[must_use]
     pub fn with_text_properties(&self, changes: &BTreeMap<&str, Option<&str>>) -> Self {
         // A header keeps its AMQP type if that type can represent the new value.
         let (mut properties, mut headers) = (self.properties(), Vec::new());
         for (&name, &value) in changes {
             let short = value.map(str::as_bytes).filter(|it| it.len() <= MAX_SHORT);
+            let timestamp = value.and_then(|it| it.parse().ok());
+            let fits = match name {
+                TIMESTAMP => Some(timestamp.is_some()),
+                CONTENT_ENCODING | MESSAGE_ID | TYPE | APP_ID => Some(short.is_some()),
+                _ => None,
+            };
+            if let Some(fits) = fits {
+                headers.push((name, value.filter(|_| !fits).map(FieldValue::from)));
+            }
             match name {
                 CONTENT_ENCODING => properties.content_encoding = short,
                 MESSAGE_ID => properties.message_id = short,
-                TIMESTAMP => properties.timestamp = value.and_then(|it| it.parse().ok()),
+                TIMESTAMP => properties.timestamp = timestamp,
                 TYPE => properties.kind = short,
                 APP_ID => properties.app_id = short,
                 _ if is_derived_property(name) || name.len() > MAX_SHORT => {}
@@ -224,7 +233,8 @@ impl Publication {
     }
 }
 
-/// Parses `text` as a value of the same type as `old`, or returns it as a string if that fails.
+/// Parses `text` as a value of the same type as `old`. Returns it as a string if that fails or
+/// loses anything, such as the leading zeros of an account number.
 fn typed_like(old: Option<&FieldValue>, text: &str) -> FieldValue {
     let typed = match old {
         Some(FieldValue::Bool(_)) => text.parse().ok().map(FieldValue::Bool),
@@ -235,7 +245,12 @@ fn typed_like(old: Option<&FieldValue>, text: &str) -> FieldValue {
         Some(FieldValue::Bytes(_)) => Some(FieldValue::Bytes(text.as_bytes().to_vec())),
         _ => None,
     };
-    typed.unwrap_or_else(|| FieldValue::from(text))
+    let shortest = match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.'),
+        false => text,
+    };
+    let is_exact = |it: &FieldValue| it.text().is_some_and(|it| it == text || it == shortest);
+    typed.filter(is_exact).unwrap_or_else(|| text.into())
 }
 
 fn parse_decimal(text: &str) -> Option<FieldValue> {

@@ -315,6 +315,7 @@ fn a_message_that_lives_over_ten_years_has_no_expiration() {
 
 #[test]
 fn an_edited_header_keeps_its_type_if_the_text_parses() {
+    const LONG: &str = "9007199254740993";
     let decimal = |scale, digits| FieldValue::Decimal { scale, digits };
     for (old, text, new) in [
         (FieldValue::Int(3), "0", FieldValue::Int(0)),
@@ -322,6 +323,10 @@ fn an_edited_header_keeps_its_type_if_the_text_parses() {
         (FieldValue::from("3"), "0", FieldValue::from("0")),
         (FieldValue::Bool(true), "false", FieldValue::Bool(false)),
         (FieldValue::float(1.5), "2", FieldValue::float(2.0)),
+        (FieldValue::float(1.5), "2.50", FieldValue::float(2.5)),
+        (FieldValue::Int(3), "00123", FieldValue::from("00123")),
+        (FieldValue::Int(3), "+4930", FieldValue::from("+4930")),
+        (FieldValue::float(1.5), LONG, FieldValue::from(LONG)),
         (decimal(1, 15), "-0.25", decimal(2, -25)),
     ] {
         let plain = Publication::routed("", "q").expect("short names");
@@ -329,4 +334,15 @@ fn an_edited_header_keeps_its_type_if_the_text_parses() {
         let edited = original.with_text_properties(&[("n", Some(text))].into());
         assert_eq!(edited.header("n"), Some(new));
     }
+}
+
+#[test]
+fn an_edit_that_a_basic_property_cannot_hold_becomes_a_header() {
+    let edit = |it: &Publication, text| it.with_text_properties(&[("amqp-timestamp", text)].into());
+    let plain = Publication::routed("", "q").expect("short names");
+    let invalid = edit(&plain, Some("2026-01-01"));
+    assert_eq!(invalid.header("amqp-timestamp"), Some("2026-01-01".into()));
+    let valid = edit(&invalid, Some("7"));
+    assert_eq!(valid.properties().timestamp, Some(7));
+    assert_eq!(valid.header("amqp-timestamp"), None);
 }
