@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::handle::{Declared, stopping};
 use crate::contract::command::Command;
 use crate::contract::declared::{
-    Connection, DeclaredCommand, DeleteIf, Discarded, NewQueue, QueueSummary,
+    Connection, DeclaredCommand, DeleteIf, Deleted, Discarded, NewQueue, QueueSummary,
 };
 use crate::contract::error::ApiError;
 use crate::queues::QueueState;
@@ -129,7 +129,10 @@ impl Declared<'_> {
         self.shared.queue_used(queue);
         // A message that a consumer is waiting for must not be counted, purged or deleted.
         self.shared.serve_consumers(&queue.name);
-        let consumers = self.shared.consumers.count(&queue.name);
+        // A client may delete a queue that reports no consumers, so a plugin must count as one.
+        let has_plugin = queue.attributes.load().process.is_some();
+        let subscribed = self.shared.consumers.count(&queue.name);
+        let consumers = subscribed.max(u32::from(has_plugin));
         QueueSummary {
             name: queue.name.clone(),
             messages: u64::try_from(queue.wakeups().ready()).unwrap_or(0),
@@ -204,12 +207,13 @@ impl Declared<'_> {
     /// `queue-in-use` if the deletion has stalled, or a failed write.
     pub async fn await_deletion(self, name: &QueueName) -> Result<(), ApiError> {
         match self.shared.queue_state(name) {
-            Some(queue) if queue.is_deleting() => self.delete_declared(&queue).await,
+            Some(queue) if queue.is_deleting() => self.delete_declared(&queue).await.map(drop),
             _ => Ok(()),
         }
     }
 
-    async fn delete_declared(self, queue: &Arc<QueueState>) -> Result<(), ApiError> {
+    /// Deletes a client-declared queue, and returns the number of destroyed messages.
+    async fn delete_declared(self, queue: &Arc<QueueState>) -> Result<u64, ApiError> {
         let (answer, deleted) = oneshot::channel();
         self.shared.begin_deletion(queue, Some(answer));
         // A scheduler that has already exited would never drop the sender.
@@ -220,10 +224,11 @@ impl Declared<'_> {
         deleted.map_err(|error| self.refusal(error))
     }
 
-    /// Deletes an operator-defined or plugin-defined queue together with its messages.
+    /// Deletes an operator-defined or plugin-defined queue together with its messages, and returns
+    /// their number.
     ///
     /// Consumers are suspended during the deletion, and are cancelled only if it succeeds.
-    async fn delete_defined(self, name: &QueueName) -> Result<(), ApiError> {
+    async fn delete_defined(self, name: &QueueName) -> Result<u64, ApiError> {
         let queues = self.handle.queues();
         // A lease makes the deletion fail, so the consumers must keep their messages.
         let is_leased = queues.get(name.clone()).await?.counts.leased > 0;
@@ -232,7 +237,16 @@ impl Declared<'_> {
         // Acknowledgements that are being committed keep their messages in flight.
         let earlier = self.shared.store.commit(Unit::default()).await;
         earlier.map_err(|error| self.refusal(ApiError::from(error)))?;
-        queues.delete(name.clone(), true).await.map(drop)
+        queues.delete(name.clone(), true).await
+    }
+
+    /// Returns whether HTTP clients hold leases on the queue's messages.
+    async fn has_leases(self, name: &QueueName) -> Result<bool, ApiError> {
+        match self.handle.queues().get(name.clone()).await {
+            Ok(view) => Ok(view.counts.leased > 0),
+            Err(error) if error.code == Code::UnknownQueue => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Fails if the queue holds a corrupt message. Call this before deleting the queue, because the
@@ -263,10 +277,8 @@ impl Declared<'_> {
         Err(ApiError::new(Code::StoreCorrupt, text))
     }
 
-    /// Deletes a queue with its messages, and cancels its consumers.
-    ///
-    /// Returns the number of messages that were waiting for delivery, or 0 if the queue does not
-    /// exist.
+    /// Deletes a queue with its messages, and cancels its consumers. Both counts in the result are
+    /// 0 if the queue does not exist.
     ///
     /// # Errors
     /// `queue-locked`, `queue-in-use`, `queue-not-empty`, `reserved-name`, `home-elsewhere`,
@@ -276,7 +288,7 @@ impl Declared<'_> {
         name: &QueueName,
         only_if: DeleteIf,
         by: &Connection,
-    ) -> Result<u64, ApiError> {
+    ) -> Result<Deleted, ApiError> {
         // A large body is read from the queue only at delivery. A large message that was assigned
         // to a consumer but not yet sent is therefore deleted and counted too.
         if !only_if.empty
@@ -284,22 +296,23 @@ impl Declared<'_> {
         {
             self.check_readable(&queue).await?;
         }
+        let is_leased = only_if.unused && self.has_leases(name).await?;
         if only_if.empty && self.shared.consumers.usage(name).unacked > 0 {
             // The store commits in order, so the check below sees the puts that were submitted.
             let earlier = self.shared.store.commit(Unit::default()).await;
             earlier.map_err(|error| self.refusal(ApiError::from(error)))?;
         }
         let Some(queue) = self.open(name, by)? else {
-            return self.await_deletion(name).await.map(|()| 0);
+            return self.await_deletion(name).await.map(|()| Deleted::default());
         };
         // Only the home knows the queue's messages and consumers. Without the local definition, the
         // next declaration would also create a second queue of this name.
         self.shared.check_home(name, &queue.attributes.load())?;
         self.shared.check_no_move(name)?;
         let found = self.summary(&queue);
-        if only_if.unused && found.consumers > 0 {
-            let text = format!("queue \"{name}\" is in use by consumers; cancel them first");
-            return Err(ApiError::new(Code::QueueInUse, text));
+        let is_awaited = queue.waiting_inputs.load(Ordering::SeqCst) > 0;
+        if only_if.unused && (found.consumers > 0 || is_leased || is_awaited) {
+            return Err(in_use(name));
         }
         let subscribers = self.shared.consumers.get(name);
         let held = subscribers.map(|it| it.held()).unwrap_or_default();
@@ -324,18 +337,20 @@ impl Declared<'_> {
         let queues = self.handle.queues();
         let mut deleted = match queue.declared.is_some() && !must_be_empty {
             true => self.delete_declared(&queue).await,
-            false => queues.delete(name.clone(), false).await.map(drop),
+            false => queues.delete(name.clone(), false).await,
         };
         if !must_be_empty && matches!(&deleted, Err(error) if error.code == Code::QueueNotEmpty) {
             deleted = self.delete_defined(name).await;
         }
-        match deleted {
-            Err(error) if error.code != Code::UnknownQueue => Err(error),
-            _ => {
-                warn_of_discards(name, unsent, if only_if.empty { unacked } else { 0 });
-                Ok(found.messages + unsent)
-            }
-        }
+        let destroyed = match deleted {
+            Ok(destroyed) => destroyed,
+            Err(error) if error.code == Code::UnknownQueue => u64::from(error.changed_messages),
+            Err(error) => return Err(error),
+        };
+        let ignored = if only_if.empty { unacked } else { 0 };
+        warn_of_discards(name, unsent, ignored, destroyed);
+        let ready = found.messages + unsent;
+        Ok(Deleted { ready, destroyed })
     }
 
     /// Removes only the messages that the connection `by` could consume right now, and returns
@@ -420,19 +435,27 @@ pub(super) fn locked(name: &QueueName) -> ApiError {
     ApiError::new(Code::QueueLocked, text)
 }
 
+fn in_use(name: &QueueName) -> ApiError {
+    let text = format!(
+        "queue \"{name}\" is in use by consumers, a plugin or HTTP clients; stop them first"
+    );
+    ApiError::new(Code::QueueInUse, text)
+}
+
 /// Logs the messages that deleting `queue` discarded although the client may not have expected it.
 ///
 /// `unsent` counts large messages that were assigned to consumers but not sent yet. `unacked`
-/// counts the unacknowledged messages that a deletion with `if-empty` ignored.
-fn warn_of_discards(queue: &QueueName, unsent: u64, unacked: u64) {
+/// counts the unacknowledged messages that a deletion with `if-empty` ignored. `destroyed` counts
+/// all the messages that were deleted with the queue.
+fn warn_of_discards(queue: &QueueName, unsent: u64, unacked: u64, destroyed: u64) {
     if unacked > 0 {
-        tracing::warn!(%queue, messages = unacked,
+        tracing::warn!(%queue, messages = unacked, destroyed,
             "a client deleted a queue with if-empty, which discarded messages that its consumers \
              had not acknowledged, as RabbitMQ does. To delete a queue only if it has no messages \
              at all, use \"oncue queue delete\"");
     }
     if unsent > 0 {
-        tracing::warn!(%queue, messages = unsent,
+        tracing::warn!(%queue, messages = unsent, destroyed,
             "a client deleted a queue, which discarded large messages that were waiting to be \
              sent to its consumers, because their bodies had not been read from the store yet. \
              With if-empty, such a deletion is refused");

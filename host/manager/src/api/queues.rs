@@ -125,7 +125,7 @@ impl Queues<'_> {
                 "queue \"{name}\" was not deleted. It has {messages} in use by consumers or in \
                  doubt (awaiting a database commit's result). Wait until the messages are settled \
                  or their leases expire. Or close the AMQP connections that hold them. See \"oncue \
-                 explain {name}\"",
+                 explain {name}\" and \"oncue connection list\"",
                 messages = number_of(in_flight.unsigned_abs(), "message")
             );
             return Err(ApiError::new(Code::QueueInUse, text));

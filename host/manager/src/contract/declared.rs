@@ -21,13 +21,23 @@ pub struct QueueSummary {
     pub name: QueueName,
     /// The number of ready messages.
     pub messages: u64,
+    /// The number of subscribed consumers. It is at least 1 if a plugin serves the queue.
     pub consumers: u32,
+}
+
+/// The result of a client's request to delete a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Deleted {
+    /// The number of messages that were waiting for delivery, which is the count that AMQP reports.
+    pub ready: u64,
+    /// The number of destroyed messages in any state, including delayed and unacknowledged ones.
+    pub destroyed: u64,
 }
 
 /// The conditions under which a client deletes a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeleteIf {
-    /// The queue must have no consumers.
+    /// The queue must have no consumers, no plugin, no leases and no waiting gets.
     pub unused: bool,
     /// The queue must be empty. Messages that are awaiting acknowledgement are ignored.
     pub empty: bool,

@@ -69,7 +69,7 @@ pub enum Event {
     /// without connection details.
     DatabaseStorageFailed(DatabaseName, String),
     /// A declared queue is to be emptied and deleted. The answer is sent once it is gone.
-    DeleteDeclared(Arc<QueueState>, Option<Answer<Result<(), ApiError>>>),
+    DeleteDeclared(Arc<QueueState>, Option<Answer<Result<u64, ApiError>>>),
     /// A command from an operator, an application or the plugins directory.
     Command(Box<Command>),
     /// The store stopped accepting writes for the given reason, or resumed (`None`).

@@ -16,7 +16,7 @@ use oncue_core::names::QueueName;
 
 use super::ManagerState;
 use super::rerouting::resolve_live;
-use crate::contract::error::{Advice, ApiError};
+use crate::contract::error::{Advice, ApiError, Suggestion};
 use crate::contract::idempotency::{scope_to_content, scope_to_exchange};
 use crate::contract::port::PutRequest;
 use crate::contract::put;
@@ -229,8 +229,24 @@ impl ManagerState {
             };
             return Err(ApiError::with_advice(Code::InvalidDefinition, advice));
         }
-        let route = self.route(queue).map_err(|error| *error)?;
+        let route = self.route(queue);
+        let route = route.map_err(|error| self.suggest_encoded_name(queue, *error))?;
         Ok(route.queue.declaration().is_none_or(|it| it.durable))
+    }
+
+    /// Adds a suggestion to `error` if `queue` looks remote but is the AMQP name of a local queue.
+    fn suggest_encoded_name(&self, queue: &QueueName, error: ApiError) -> ApiError {
+        let encoded = QueueName::from_amqp(queue.as_str()).ok();
+        let meant = encoded.filter(|it| queue.is_remote() && self.queue_state(it).is_some());
+        let (Some(meant), Some(advice)) = (meant, &error.advice) else {
+            return error;
+        };
+        let advice = Advice {
+            problem: advice.problem.clone(),
+            suggestion: Some(Suggestion::Queue(meant)),
+            fix: advice.fix.clone(),
+        };
+        ApiError::with_advice(error.code, advice)
     }
 }
 

@@ -13,7 +13,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::{Arguments, DeathReason, Declaration, SERVER_PREFIX};
 use oncue_core::exchange::ExchangeName;
 use oncue_core::names::{QueueName, RESERVED_PREFIX};
-use oncue_manager::contract::declared::{Connection, NewQueue, Quota};
+use oncue_manager::contract::declared::{Connection, Deleted, NewQueue, Quota};
 pub use oncue_manager::contract::declared::{DeleteIf, Discarded, QueueSummary};
 use oncue_manager::{ApiError, Handle};
 
@@ -244,8 +244,8 @@ impl Declared<'_> {
         }
     }
 
-    /// Deletes a queue with its messages, and returns how many were ready. A missing queue is no
-    /// error.
+    /// Deletes a queue with its messages, and returns how many were ready. The audit entry counts
+    /// all destroyed messages. A missing queue is no error.
     pub async fn delete(
         self,
         queue: &QueueName,
@@ -258,12 +258,12 @@ impl Declared<'_> {
             declared.delete(queue, only_if, owner.connection()).await
         };
         if self.is_removal_audited(queue) {
-            return self
-                .perform_with(DeleteQueue, OnQueue(queue), work, count)
-                .await;
+            let count = |it: &Deleted, entry: &mut Entry| entry.messages = Some(it.destroyed);
+            let deleted = self.perform_with(DeleteQueue, OnQueue(queue), work, count);
+            return deleted.await.map(|it| it.ready);
         }
         let deleted = match self.authorize(DeleteQueue, OnQueue(queue)) {
-            Ok(()) => work.await,
+            Ok(()) => work.await.map(|it| it.ready),
             Err(error) => Err(error),
         };
         self.audit_refusal("queue-delete", queue, deleted)

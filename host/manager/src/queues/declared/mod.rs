@@ -506,7 +506,7 @@ impl ManagerState {
     pub(crate) fn begin_deletion(
         &self,
         queue: &Arc<QueueState>,
-        answer: Option<Answer<Result<(), ApiError>>>,
+        answer: Option<Answer<Result<u64, ApiError>>>,
     ) {
         let Some(declared) = &queue.declared else {
             return;

@@ -79,7 +79,11 @@ struct Deletion {
     cause: Option<DeletionCause>,
     /// Whether the deletion began without a request from a client or an operator.
     is_automatic: bool,
-    waiters: Vec<Answer<Result<(), ApiError>>>,
+    /// The number of messages that have been destroyed, which excludes those saved as dead letters.
+    destroyed: u64,
+    /// The number of messages that the commit of [`Step::Clearing`] destroys if it succeeds.
+    destroying: u64,
+    waiters: Vec<Answer<Result<u64, ApiError>>>,
 }
 
 /// The client-declared queues that are being deleted. A deletion is retried until it succeeds,
@@ -97,11 +101,11 @@ impl Deletions {
     pub(crate) fn begin(
         &mut self,
         queue: Arc<QueueState>,
-        waiter: Option<Answer<Result<(), ApiError>>>,
+        waiter: Option<Answer<Result<u64, ApiError>>>,
         now: Timestamp,
     ) {
         if queue.is_gone() {
-            let _ = waiter.map(|it| it.send(Ok(())));
+            let _ = waiter.map(|it| it.send(Ok(0)));
             return;
         }
         let cause = (queue.declared.as_ref()).and_then(|it| it.deletion_cause.get().copied());
@@ -113,19 +117,22 @@ impl Deletions {
             cursor: None,
             cause,
             is_automatic: waiter.is_none(),
+            destroyed: 0,
+            destroying: 0,
             waiters: Vec::new(),
         });
         deletion.waiters.retain(|waiter| !waiter.is_closed());
         deletion.waiters.extend(waiter);
     }
 
-    /// Finishes a queue's deletion, and reports success to the clients that are waiting for it.
+    /// Finishes a queue's deletion, and sends the number of destroyed messages to its waiters.
     pub(super) fn finish(&mut self, shared: &ManagerState, queue: &QueueState) {
         let deletion = self.by_queue.remove(&queue.name);
         let step = deletion.as_ref().map(|it| &it.step);
         shared.forget_deletion_mark(queue, !matches!(step, Some(Step::Deleting)));
         if let Some(mut deletion) = deletion {
-            deletion.reply(&Ok(()));
+            let destroyed = deletion.destroyed;
+            deletion.reply(Ok(destroyed));
         }
     }
 
@@ -163,7 +170,10 @@ impl Deletions {
 }
 
 impl Deletion {
-    fn reply(&mut self, result: &Result<(), ApiError>) {
+    fn reply(&mut self, mut result: Result<u64, ApiError>) {
+        if let Err(error) = &mut result {
+            error.changed_messages = u32::try_from(self.destroyed).unwrap_or(u32::MAX);
+        }
         for waiter in self.waiters.drain(..) {
             let _ = waiter.send(result.clone());
         }
@@ -190,7 +200,7 @@ impl Deletion {
             }
             _ => error,
         };
-        self.reply(&Err(error));
+        self.reply(Err(error));
         Step::Check(now.after(RETRY_DELAY))
     }
 
@@ -200,7 +210,10 @@ impl Deletion {
         };
         match shared.inbox.poll(commit) {
             Poll::Pending => {}
-            Poll::Ready(Ok(_)) => (self.step, self.progressed) = (Step::Check(now), now),
+            Poll::Ready(Ok(_)) => {
+                self.destroyed += self.destroying;
+                (self.step, self.progressed) = (Step::Check(now), now);
+            }
             Poll::Ready(Err(error)) => {
                 shared.store.release(*owner, places);
                 self.step = self.failed(error.into(), now);
@@ -248,7 +261,10 @@ impl Deletion {
                 false => self.disposition(shared, id.sequence, now),
             },
         });
-        let commit = shared.store.commit(settlement(owner, settles.collect()));
+        let settles: Vec<Settle> = settles.collect();
+        let is_removal = |it: &&Settle| matches!(it.disposition, Disposition::Remove);
+        self.destroying = settles.iter().filter(is_removal).count() as u64;
+        let commit = shared.store.commit(settlement(owner, settles));
         let places = claimed.into_iter().map(|it| (name.clone(), it.sequence));
         Step::Clearing(commit, (owner, places.collect()))
     }
@@ -321,7 +337,7 @@ impl Deletion {
                  background",
                 queue = self.queue.name
             );
-            self.reply(&Err(ApiError::new(Code::QueueInUse, text)));
+            self.reply(Err(ApiError::new(Code::QueueInUse, text)));
         }
         Step::Check(now.after(stalled.clamp(1, RETRY_DELAY)))
     }

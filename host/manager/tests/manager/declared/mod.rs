@@ -2,6 +2,7 @@
 
 mod damage;
 mod dead_letters;
+mod deletion;
 mod expiry;
 mod handlers;
 mod interruptions;
@@ -67,7 +68,7 @@ pub(crate) fn declare(rig: &mut Rig, queue: &str, arguments: Arguments<'_>) {
 /// Declares an exclusive queue, and returns the connection that owns it.
 pub(crate) fn declare_exclusive(rig: &mut Rig, queue: &str) -> Connection {
     let (mut declaration, owner) = (durable(&[]), Connection::default());
-    declaration.exclusive = true;
+    (declaration.exclusive, declaration.durable) = (true, false);
     assert!(create(rig, new_queue(queue, declaration, &owner)).unwrap());
     owner
 }
@@ -75,7 +76,7 @@ pub(crate) fn declare_exclusive(rig: &mut Rig, queue: &str) -> Connection {
 pub(crate) fn delete(rig: &mut Rig, queue: &str, only_if: DeleteIf) -> Result<u64, Code> {
     let (handle, queue, by) = (rig.handle.clone(), name(queue), Connection::default());
     let deleted = rig.ask(async move { handle.declared().delete(&queue, only_if, &by).await });
-    deleted.map_err(|error| error.code)
+    deleted.map(|it| it.ready).map_err(|error| error.code)
 }
 
 fn is_stored(rig: &Rig, queue: &str) -> bool {

@@ -149,7 +149,7 @@ fn a_redriven_message_with_a_new_id_raises_an_alarm_when_it_is_pushed_out() {
 #[test]
 fn a_redrive_with_a_new_id_raises_no_alarm_when_the_backlog_expires() {
     let mut rig = Rig::new();
-    declare(&mut rig, "q", &[("x-max-priority", Integer(255))]);
+    declare(&mut rig, "q", &[]);
     rig.define("q", &[("default-expiry", "20s")]);
     rig.put("q", "older");
     let header = rig.browse("q")[0].message.header.clone();

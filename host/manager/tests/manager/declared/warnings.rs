@@ -3,8 +3,10 @@
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Boolean, Integer, Text};
 use oncue_core::declared::Declaration;
+use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName};
 use oncue_manager::contract::declared::Connection;
 use oncue_manager::contract::definition_set::DefinitionSet;
+use oncue_manager::contract::routing::RoutingChange;
 
 use super::{create, declare, new_queue};
 use crate::rig::Rig;
@@ -169,4 +171,17 @@ fn a_backout_queue_that_discards_messages_causes_a_warning() {
         rig.define("q", &[("backout-queue", "failed")]);
         assert_eq!(rig.queue("q").warnings.len(), expected, "{argument}");
     }
+}
+
+#[test]
+fn a_binding_to_an_unencoded_amqp_name_suggests_the_encoded_name() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "u~40h", &[]);
+    let exchange = ExchangeName::new("amq.fanout").unwrap();
+    let queue = Destination::Queue(name("u@h"));
+    let bind = RoutingChange::Bind(Binding::new(exchange, queue, ""));
+    let handle = rig.handle.clone();
+    let bound = rig.ask(async move { handle.exchanges().change(bind, Creator::Host).await });
+    let message = bound.unwrap_err().advice.unwrap().render(|_| true);
+    assert!(message.contains("\"u~40h\""), "{message}");
 }

@@ -4,7 +4,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue;
 use oncue_manager::contract::consumer::ConsumerEvent;
 use oncue_manager::contract::consumer::Outcome::Ack;
-use oncue_manager::contract::declared::{Connection, DeleteIf};
+use oncue_manager::contract::declared::{Connection, DeleteIf, Deleted};
 use oncue_manager::contract::port::GetOptions;
 
 use super::{
@@ -90,7 +90,8 @@ fn a_deletion_with_if_empty_loses_no_concurrent_put() {
         if is_put_first {
             assert_eq!((deleted, rig.depth("in")), (Err(Code::QueueNotEmpty), 2));
         } else {
-            assert_eq!(deleted, Ok(0));
+            let (ready, destroyed) = (0, 1);
+            assert_eq!(deleted, Ok(Deleted { ready, destroyed }));
             assert_eq!(rig.bodies(DEAD), ["b"]);
         }
     }
