@@ -15,8 +15,9 @@ use oncue_net::tunnel::Tunnel;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout, timeout_at};
 
 use crate::codec::methods::ConnectionClose;
-use crate::codec::{Frame, Method};
+use crate::codec::{Frame, FrameKind, Method};
 use crate::connection::{HANDSHAKE_TIME, Liveness, Suspension, Verdict};
+use crate::drain::Drain;
 use crate::protocol::{
     CLIENT_LOST, FOLLOWER_STOPPING, FRAME_MAX, HANDSHAKE_FRAME_MAX, close_frame, connection_frame,
 };
@@ -46,6 +47,12 @@ const FLUSH_TIME: Duration = Duration::from_secs(10);
 /// be written for this long, the proxy gives up on the client.
 const STALL_TIME: Duration = Duration::from_secs(1);
 
+/// The class and method ids at the start of a `basic.consume` frame's payload.
+const BASIC_CONSUME: [u8; 4] = [0, 60, 0, 20];
+
+/// The class and method ids at the start of a `basic.deliver` frame's payload.
+const BASIC_DELIVER: [u8; 4] = [0, 60, 0, 60];
+
 /// The state of a relayed AMQP connection, as inferred from the frames that pass through. Each
 /// direction has its own `Seen`.
 #[derive(Default)]
@@ -59,6 +66,16 @@ struct Seen {
     /// Whether a malformed frame was seen. If so, this host forwards all further bytes without
     /// parsing them, and the host that owns the queues reports the error.
     malformed: bool,
+    consumers: Consumers,
+}
+
+/// The frames about consumers that the relay has forwarded in one direction.
+#[derive(Default)]
+struct Consumers {
+    /// Whether the client has started a `no-ack` consumer.
+    no_ack: bool,
+    /// Whether the owner has delivered a message to any consumer.
+    delivered: bool,
 }
 
 enum Ending {
@@ -81,7 +98,8 @@ pub(crate) async fn run(
 ) {
     let (mut owner, mut lost) = (Socket::new(tunnel.stream), tunnel.lost);
     let (mut from_client, mut from_owner) = (Seen::default(), Seen::default());
-    let (mut stopping, mut late) = (pin!(server.stopping()), pin!(sleep(HANDSHAKE_TIME * 2)));
+    let mut stopping = Box::pin(server.stopping());
+    let mut late = pin!(sleep(HANDSHAKE_TIME * 2));
     let (mut working, (mut liveness, mut suspension, mut ticks)) = (None, watch(0));
     let ending = loop {
         client.send(from_owner.take_frames(&mut owner.input, OWNER_FRAME_MAX));
@@ -127,7 +145,12 @@ pub(crate) async fn run(
             () = &mut stopping => break Ending::Stopping,
         }
     };
-    finish(ending, (client, from_client), (owner, from_owner)).await;
+    // The server would count this future as another open connection.
+    drop(stopping);
+    let has_no_ack = from_client.consumers.no_ack && from_owner.consumers.delivered;
+    let is_host_ending = matches!(ending, Ending::OwnerLost | Ending::Stopping);
+    let guard = (has_no_ack && is_host_ending && !from_client.close).then(|| server.drain(address));
+    finish(ending, (client, from_client), (owner, from_owner), guard).await;
 }
 
 /// Creates the heartbeat monitors for a timeout of `heartbeat` seconds. [`Liveness`] detects an
@@ -142,11 +165,12 @@ fn watch(heartbeat: u16) -> (Liveness, Suspension, Interval) {
 }
 
 /// Closes a relayed connection. Sends the reason to the client and to the host that owns the store,
-/// if they are still connected.
+/// if they are still connected. `guard` is set if the client may have unread `no-ack` deliveries.
 async fn finish(
     ending: Ending,
     (mut client, from_client): (Socket, Seen),
     (mut owner, from_owner): (Socket, Seen),
+    guard: Option<Drain>,
 ) {
     let close = |detail| close_frame(&Exception::new(ReplyCode::ConnectionForced, detail));
     match ending {
@@ -158,7 +182,10 @@ async fn finish(
         }
         // Without a report, the owner blames this follower instead of the client.
         Ending::Suspended => owner.hang_up().await,
-        Ending::OwnerLost | Ending::Stopping if from_owner.close => client.hang_up().await,
+        Ending::OwnerLost | Ending::Stopping if from_owner.close => match guard {
+            Some(guard) => guard.close(client).await,
+            None => client.hang_up().await,
+        },
         Ending::OwnerLost => {
             owner.discard_output();
             drain(&mut owner, &from_owner, &mut client).await;
@@ -166,14 +193,14 @@ async fn finish(
             client.send(close(
                 "the host that owns the store has changed or is unreachable; connect again",
             ));
-            flush_and_close(client).await;
+            flush_and_close(client, guard).await;
         }
         Ending::Stopping => {
             // An orderly close keeps the owner from blaming the client's unacknowledged messages.
             owner.send(report_frame(FOLLOWER_STOPPING, "the follower is stopping"));
             drain(&mut owner, &from_owner, &mut client).await;
             client.send(close("the host is stopping; connect again"));
-            tokio::join!(owner.close(), flush_and_close(client));
+            tokio::join!(owner.close(), flush_and_close(client, guard));
         }
     }
 }
@@ -218,14 +245,17 @@ async fn drain(owner: &mut Socket, from_owner: &Seen, client: &mut Socket) {
 ///
 /// The timeout is longer than for a direct connection, because the client must also receive the
 /// data that was buffered between the two hosts.
-async fn flush_and_close(mut client: Socket) {
+async fn flush_and_close(mut client: Socket, guard: Option<Drain>) {
     let deadline = Instant::now() + FLUSH_TIME;
     while !client.is_flushed() && Instant::now() < deadline {
         let Ok(Ok(_)) = timeout(STALL_TIME, client.transfer(false)).await else {
             break;
         };
     }
-    client.close().await;
+    match guard {
+        Some(guard) => guard.close(client).await,
+        None => client.close().await,
+    }
 }
 
 /// Builds the `connection.close` frame that this host sends upstream when it stops proxying a
@@ -239,6 +269,19 @@ fn report_frame(reply_code: u16, reason: &'static str) -> BytesMut {
         class_id: 0,
         method_id: 0,
     }))
+}
+
+impl Consumers {
+    fn note(&mut self, frame: &Frame<'_>) {
+        if frame.kind != FrameKind::Method {
+            return;
+        }
+        self.delivered |= frame.payload.starts_with(&BASIC_DELIVER);
+        if frame.payload.starts_with(&BASIC_CONSUME) {
+            let method = Method::decode(frame.payload);
+            self.no_ack |= matches!(method, Ok(Method::BasicConsume(it)) if it.no_ack);
+        }
+    }
 }
 
 impl Seen {
@@ -256,7 +299,7 @@ impl Seen {
                         Some(Method::ConnectionClose(_) | Method::ConnectionCloseOk) => {
                             self.close = true;
                         }
-                        _ => {}
+                        _ => self.consumers.note(&frame),
                     }
                     length += frame.size();
                 }
@@ -274,6 +317,18 @@ mod tests {
 
     use super::{Ending, FRAME_MAX, Frame, Method, Seen, Socket};
     use super::{connection_frame, connection_method, finish, report_frame};
+
+    #[test]
+    fn the_relay_notices_a_no_ack_consumer() {
+        for (flags, no_ack) in [(0, false), (2, true)] {
+            let header = [1_u8, 0, 1, 0, 0, 0, 13];
+            let consume = [0, 60, 0, 20, 0, 0, 0, 0, flags, 0, 0, 0, 0, 0xCE];
+            let frame = [header.as_slice(), consume.as_slice()].concat();
+            let mut seen = Seen::default();
+            seen.take_frames(&mut frame.as_slice().into(), FRAME_MAX);
+            assert_eq!(seen.consumers.no_ack, no_ack);
+        }
+    }
 
     #[tokio::test]
     async fn frames_in_the_tunnel_reach_the_client_before_the_close() {
@@ -296,6 +351,7 @@ mod tests {
                 ending,
                 (Socket::new(Box::new(to_client)), Seen::default()),
                 (Socket::new(Box::new(to_owner)), from_owner),
+                None,
             ));
             let mut client = Socket::new(Box::new(client));
             client.send(close_ok.clone());

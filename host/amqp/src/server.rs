@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 use crate::codec::PROTOCOL_HEADER;
 use crate::connection::{self, HANDSHAKE_TIME};
+use crate::drain::Drain;
 use crate::protocol::close_frame;
 use crate::socket::Socket;
 use crate::{Exception, ReplyCode, relay};
@@ -56,6 +57,8 @@ pub struct Options {
     pub memory: usize,
     /// How long connections may take to close when the server stops.
     pub stop_time: Duration,
+    /// How long a connection may take to close instead, if it has had `no-ack` deliveries.
+    pub drain_time: Duration,
     /// The TLS certificate, or `None` for plain AMQP.
     pub tls: Option<Tls>,
 }
@@ -86,6 +89,8 @@ struct Inner {
     /// Notifies the connections that the server is stopping. Each connection holds a receiver, so
     /// this watch channel closes when the last connection has ended.
     is_stopping: watch::Sender<bool>,
+    /// Has one receiver for each [`Drain`].
+    drains: watch::Sender<()>,
     warnings: Throttle,
 }
 
@@ -110,6 +115,7 @@ impl Server {
             },
             options,
             is_stopping: watch::Sender::new(false),
+            drains: watch::Sender::new(()),
             warnings: Throttle::default(),
         }))
     }
@@ -137,15 +143,33 @@ impl Server {
                 tokio::spawn(async move { server.accept(stream, address, &router).await });
             }
             drop(listener);
-            self.0.is_stopping.send_replace(true);
-            let closed = timeout(self.0.options.stop_time, self.0.is_stopping.closed());
-            if closed.await.is_err() {
-                tracing::warn!(
-                    "some AMQP connections did not close within the shutdown \
-                    timeout; the host is stopping without waiting for them"
-                );
-            }
+            self.close_connections().await;
         })
+    }
+
+    /// Asks all connections to close, and waits for them within the time limits.
+    async fn close_connections(&self) {
+        let (options, drains) = (&self.0.options, &self.0.drains);
+        self.0.is_stopping.send_replace(true);
+        let closed = timeout(options.stop_time, self.0.is_stopping.closed());
+        if closed.await.is_ok() {
+            return;
+        }
+        if self.0.is_stopping.receiver_count() > drains.receiver_count() {
+            tracing::warn!(
+                "some AMQP connections did not close within the shutdown \
+                timeout; the host is stopping without waiting for them"
+            );
+        }
+        let rest = options.drain_time.saturating_sub(options.stop_time);
+        if timeout(rest, drains.closed()).await.is_err() {
+            tracing::warn!(
+                connections = drains.receiver_count(),
+                "some AMQP clients did not confirm that their connections closed, so their last \
+                 no-ack deliveries may be lost; use manual acknowledgements, or raise \
+                 shutdown-deadline"
+            );
+        }
     }
 
     fn configure(&self, listener: TcpListener) -> io::Result<Listener> {
@@ -238,6 +262,11 @@ impl Server {
 
     pub(crate) fn pools(&self) -> &Pools {
         &self.0.pools
+    }
+
+    /// Returns a guard for closing a connection that has had `no-ack` deliveries.
+    pub(crate) fn drain(&self, address: SocketAddr) -> Drain {
+        Drain::new(&self.0.drains, address, self.0.options.drain_time)
     }
 
     /// Resolves when the server stops.

@@ -25,7 +25,7 @@ const MAX_READ: usize = 128 * 1_024;
 const MAX_SLICES: usize = 64;
 
 /// How long the other side may take to read the last frames and to answer them.
-const CLOSE_TIME: Duration = Duration::from_secs(2);
+pub(crate) const CLOSE_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) struct Socket {
     stream: Box<dyn ByteStream>,
@@ -157,19 +157,32 @@ impl Socket {
     /// sends `connection.close-ok` or disconnects.
     ///
     /// Closing with unread input would cause a TCP reset, and the peer might lose the last frames.
-    pub(crate) async fn close(mut self) {
+    pub(crate) async fn close(self) {
+        self.close_within(CLOSE_TIME).await;
+    }
+
+    /// Closes the socket like [`Self::close`], but waits for at most `time`. Returns whether the
+    /// peer answered or disconnected cleanly after all output was written.
+    pub(crate) async fn close_within(mut self, time: Duration) -> bool {
+        let mut is_confirmed = false;
         let closed = async {
             let mut is_answered = false;
-            loop {
+            is_confirmed = loop {
                 is_answered |= self.skip_frames();
-                if (is_answered && self.is_flushed()) || self.transfer(true).await.is_err() {
-                    break;
+                if is_answered && self.is_flushed() {
+                    break true;
                 }
-            }
+                if let Err(error) = self.transfer(true).await {
+                    // Some clients disconnect instead of answering. Unread data would cause a
+                    // reset rather than an end of input.
+                    break error.kind() == io::ErrorKind::UnexpectedEof && self.is_flushed();
+                }
+            };
             self.stream.shutdown().await
         };
         // The socket is closed however this ends.
-        let _ = timeout(CLOSE_TIME, closed).await;
+        let _ = timeout(time, closed).await;
+        is_confirmed
     }
 
     /// Tells the other side that nothing more will be written, and discards input until it

@@ -17,7 +17,8 @@ use crate::config::Config;
 use crate::connections;
 use crate::listener::{address_of, bind};
 
-/// The maximum time that closing the AMQP connections may delay a shutdown.
+/// The maximum time that closing the AMQP connections may delay a shutdown, unless they have had
+/// `no-ack` deliveries.
 const MAX_STOP_TIME: Duration = Duration::from_secs(4);
 
 /// The maximum length of a virtual host's name, in bytes.
@@ -60,6 +61,7 @@ impl Bound {
             max_message_size: limit,
             memory: limit.saturating_mul(crate::listener::BODIES_AT_ONCE as usize),
             stop_time: MAX_STOP_TIME.min(config.duration("shutdown-deadline") / 2),
+            drain_time: config.duration("shutdown-deadline") / 2,
             tls: security.tls.clone(),
         };
         Ok(Some(Self {

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{self, Poll};
 
 use base64::Engine as _;
@@ -46,6 +47,7 @@ pub(super) struct Consuming {
 struct Consumer {
     tag: ShortStr,
     queue: QueueName,
+    no_ack: bool,
 }
 
 /// The methods that start, limit and end consumers.
@@ -67,7 +69,7 @@ impl Consuming {
 
     pub(super) fn consume(&mut self, queue: QueueName, method: BasicConsume) -> Result {
         let tag = self.unused_tag(&method.consumer_tag)?;
-        self.subscribe(Consumer { tag, queue }, &method).map(drop)
+        self.subscribe(tag, queue, &method).map(drop)
     }
 
     /// Handles a `basic.consume` on `amq.rabbitmq.reply-to` (RabbitMQ's direct reply-to).
@@ -89,7 +91,7 @@ impl Consuming {
             .declare(QueueChoice::DirectReply, temporary, &shared.owner)
             .await;
         let queue = summary.map_err(|error| refusal::exception(&error))?.name;
-        self.reply_consumer = Some(self.subscribe(Consumer { tag, queue }, &method)?);
+        self.reply_consumer = Some(self.subscribe(tag, queue, &method)?);
         Ok(())
     }
 
@@ -114,12 +116,19 @@ impl Consuming {
         Ok(format!("amq.ctag-{}", URL_SAFE_NO_PAD.encode(random)).into())
     }
 
-    fn subscribe(&mut self, consumer: Consumer, method: &BasicConsume) -> Result<ConsumerId> {
+    fn subscribe(
+        &mut self,
+        tag: ShortStr,
+        queue: QueueName,
+        method: &BasicConsume,
+    ) -> Result<ConsumerId> {
+        let no_ack = method.no_ack;
+        let consumer = Consumer { tag, queue, no_ack };
         let subscribed = self.receiver.subscribe(Subscribe {
             queue: consumer.queue.clone(),
             tag: consumer.tag.as_str().to_owned(),
             prefetch: self.prefetch,
-            auto_ack: method.no_ack,
+            auto_ack: no_ack,
             exclusive: method.exclusive,
             priority: arguments::consumer_priority(&method.arguments)?,
         });
@@ -273,11 +282,7 @@ impl Consuming {
         let routing_key = ShortStr::new(publication.routing_key());
         let method = match delivery.consumer {
             Some(id) => Method::BasicDeliver(BasicDeliver {
-                consumer_tag: self
-                    .consumers
-                    .get(&id)
-                    .map(|it| it.tag.clone())
-                    .unwrap_or_default(),
+                consumer_tag: self.note_delivery(id),
                 delivery_tag,
                 redelivered,
                 exchange,
@@ -295,6 +300,18 @@ impl Consuming {
             .outbox
             .send_content(&method, publication.encoded(), body);
         Ok(())
+    }
+
+    /// Records a delivery to the consumer `id` if it uses `no-ack`, and returns the consumer's tag.
+    fn note_delivery(&self, id: ConsumerId) -> ShortStr {
+        let Some(consumer) = self.consumers.get(&id) else {
+            return ShortStr::default();
+        };
+        if consumer.no_ack {
+            let client = &self.context.client;
+            client.has_no_ack_deliveries.store(true, Relaxed);
+        }
+        consumer.tag.clone()
     }
 
     /// Sends `basic.cancel` to notify the client that the host has cancelled one of its consumers.

@@ -5,6 +5,7 @@
 //! its exclusive queues are gone.
 
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -123,6 +124,7 @@ impl Connection<'_> {
             drop((registration, memory));
             error
         });
+        let is_stopping = matches!(ending, Ending::HostStopping(_));
         let mut outcome = None;
         let last_frame = match ending {
             Ending::Requested(_) => tokio::select! {
@@ -149,6 +151,9 @@ impl Connection<'_> {
         output.take(&mut socket.unwritten);
         client.is_gone.send_replace(true);
         match last_frame {
+            Some(_) if is_stopping && client.has_no_ack_deliveries.load(Relaxed) => {
+                server.drain(address).close(socket).await;
+            }
             Some(_) => socket.close().await,
             None => drop(socket),
         }

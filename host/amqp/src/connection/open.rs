@@ -6,6 +6,7 @@
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -111,6 +112,7 @@ impl<'a> Connection<'a> {
             user: login.user,
             virtual_host: server.virtual_host().to_owned(),
             accepts_cancel: properties.accepts_cancel,
+            has_no_ack_deliveries: AtomicBool::new(false),
             is_gone: watch::Sender::new(false),
             end: RwLock::new(None),
         });

@@ -9,6 +9,7 @@ mod inbox;
 mod outbox;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use oncue_service::Session;
 use parking_lot::RwLock;
@@ -42,6 +43,8 @@ pub struct Client {
     pub virtual_host: String,
     /// Whether the client accepts `basic.cancel` from the server.
     pub accepts_cancel: bool,
+    /// Whether a `no-ack` consumer of this connection has been sent a message.
+    pub has_no_ack_deliveries: AtomicBool,
     /// Becomes true when the connection can no longer send to the client.
     pub is_gone: watch::Sender<bool>,
     /// Why the connection is closing, or `None` while it is open.

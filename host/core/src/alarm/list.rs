@@ -186,8 +186,9 @@ alarms! {
          database";
     /// A host disappeared without a clean shutdown.
     HostSilent = "host-silent",
-        "restart the unresponsive host, or fix its connection to the database; an unresponsive \
-         host is removed from the list of hosts after an hour";
+        "restart the unresponsive host, or fix its connection to the database; close any client \
+         connections that a hung host still relays; an unresponsive host is removed from the \
+         list of hosts after an hour";
     /// A running host could not forward requests to another host.
     HostUnreachable = "host-unreachable",
         "check the network between the two hosts, their certificates, and their advertise, ca-file \

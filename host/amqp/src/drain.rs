@@ -1,0 +1,96 @@
+//! Gives a slow `no-ack` consumer time to read its last deliveries when a host stops.
+//!
+//! Those messages have already left their queues. If the socket closed first, the client's next
+//! heartbeat would cause a TCP reset, which discards the deliveries that are still in transit.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::socket::{CLOSE_TIME, Socket};
+
+/// A guard that delays the server's shutdown while one connection closes.
+pub(crate) struct Drain {
+    address: SocketAddr,
+    time: Duration,
+    _counted: watch::Receiver<()>,
+}
+
+impl Drain {
+    /// Creates a guard that counts as a receiver of `drains`, and waits for at most `time`.
+    pub(crate) fn new(drains: &watch::Sender<()>, address: SocketAddr, time: Duration) -> Self {
+        Self {
+            address,
+            time: time.max(CLOSE_TIME),
+            _counted: drains.subscribe(),
+        }
+    }
+
+    /// Closes the socket, and logs a warning if the client may not have read all deliveries.
+    pub(crate) async fn close(self, socket: Socket) {
+        if !socket.close_within(self.time).await {
+            tracing::warn!(
+                address = %self.address,
+                "an AMQP client did not confirm that its connection closed, so its last no-ack \
+                 deliveries may be lost; use manual acknowledgements, or raise shutdown-deadline"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+
+    use super::{Drain, Duration, Socket, watch};
+    use crate::codec::Method;
+    use crate::protocol::connection_frame;
+
+    const LONG: Duration = Duration::from_secs(3_600);
+
+    /// Returns a socket with more output than its stream can buffer, and the client's end.
+    fn backed_up() -> (Socket, DuplexStream) {
+        let (stream, client) = duplex(64);
+        let mut socket = Socket::new(Box::new(stream));
+        socket.send(vec![0_u8; 1_000]);
+        (socket, client)
+    }
+
+    #[tokio::test]
+    async fn a_shutdown_is_delayed_until_the_client_answers_the_close() {
+        let (drains, (socket, mut client)) = (watch::Sender::new(()), backed_up());
+        let drain = Drain::new(&drains, ([127, 0, 0, 1], 1).into(), LONG);
+        let mut closing = pin!(drain.close(socket));
+        let polled = closing
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()));
+        assert!(polled.is_pending());
+        assert_eq!(drains.receiver_count(), 1);
+        let answer = async {
+            client.read_exact(&mut [0; 1_000]).await.expect("a read");
+            let close_ok = connection_frame(&Method::ConnectionCloseOk);
+            client.write_all(&close_ok).await.expect("a write");
+        };
+        tokio::join!(closing, answer);
+        assert_eq!(drains.receiver_count(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_close_is_confirmed_only_if_the_client_read_everything() {
+        let (socket, _silent) = backed_up();
+        assert!(!socket.close_within(Duration::ZERO).await);
+
+        let (socket, client) = backed_up();
+        drop(client);
+        assert!(!socket.close_within(LONG).await);
+
+        let (socket, mut client) = backed_up();
+        let disconnect = async move { client.read_exact(&mut [0; 1_000]).await };
+        let (is_confirmed, read) = tokio::join!(socket.close_within(LONG), disconnect);
+        assert!(is_confirmed && read.is_ok());
+    }
+}
