@@ -105,6 +105,7 @@ macro_rules! with_quickjs {
             text!("wit/project.wit", "quickjs/project.wit"),
             text!("oncue/globals.d.ts", "ts/globals.d.ts"),
             text!("oncue/async-functions.js", "quickjs/async-functions.js"),
+            text!("oncue/build/axios.js", "quickjs/build/axios.js"),
             text!("oncue/build/features.js", "quickjs/build/features.js"),
             text!("oncue/build/modules.js", "quickjs/build/modules.js"),
             text!("oncue/build/unsupported.js", "quickjs/build/unsupported.js"),

@@ -168,7 +168,7 @@ fn dropped(body: &[u8]) -> Failure<'_> {
     Failure {
         body,
         outcome: "trapped",
-        words: &["promise", "oncue new"],
+        words: &["promise", "oncue new", "new Function"],
     }
 }
 

@@ -53,6 +53,7 @@ fn common_packages_work() {
     // The label is that of the table of jobs, so that both tests share one build.
     let project = build("sample-plugins/jobs/js", "jobs-js");
     passes("libraries.test.js", &project, "");
+    passes("axios.test.js", &project, "");
 }
 
 #[test]

@@ -221,7 +221,7 @@ impl Matrix {
             self.fails(body, "trapped", words);
         }
         let packed = format!("reads {}/packed", self.web.origin());
-        self.fails(&packed, "trapped", "packed (gzip)");
+        self.fails(&packed, "trapped", "compressed (gzip)");
     }
 
     fn javascript_time_outs_work(&self) {

@@ -3,20 +3,7 @@
 
 import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
-
-/** The files that contain axios's adapter for `fetch`, which ignores `responseEncoding`. */
-const AXIOS = /[\\/]axios[\\/](lib[\\/]adapters[\\/]fetch|dist[\\/](browser|esm)[\\/]axios)\.c?js$/;
-/** The expression with which that adapter selects the function that reads a response. */
-const AXIOS_READER = /\bresolvers\[([\w$]+\.findKey\(resolvers, responseType\) \|\| 'text')\]/;
-/** Replaces that expression, and decodes text as axios does in Node. */
-const DECODING_READER = `
-function oncue$reader(resolvers, type) {
-  return (response, config) => {
-    const encoding = config.responseEncoding || "utf8";
-    if (type !== "text" || /^utf-?8$/i.test(encoding)) return resolvers[type](response, config);
-    return response.arrayBuffer().then((bytes) => Buffer.from(bytes).toString(encoding));
-  };
-}`;
+import { AXIOS, adaptAxios } from "./axios.js";
 
 /** The files in which Drizzle converts the value of a JSON column with `JSON.stringify`. */
 const DRIZZLE_JSON = /[\\/]drizzle-orm[\\/]pg-core[\\/]columns[\\/]jsonb?\.c?js$/;
@@ -41,11 +28,9 @@ export const kitModules = {
       contents: "module.exports = { Buffer, atob, btoa };",
     }));
 
-    build.onLoad({ filter: AXIOS }, ({ path }) => {
-      const source = readFileSync(path, "utf8");
-      const adapted = source.replace(AXIOS_READER, "oncue$$reader(resolvers, $1)");
-      return { contents: adapted + DECODING_READER };
-    });
+    build.onLoad({ filter: AXIOS }, ({ path }) => ({
+      contents: adaptAxios(readFileSync(path, "utf8")),
+    }));
 
     // The driver gets only the text, in which NaN is already null and a Map is already empty.
     build.onLoad({ filter: DRIZZLE_JSON }, ({ path }) => {

@@ -36,17 +36,23 @@ export function gunzip(packed: Uint8Array): Uint8Array {
   if (packed.length < 20) throw damaged();
   const view = viewOf(packed);
   const [parts, members]: Uint8Array[][] = [[], []];
-  /** Checks the member that ends at `end`, whose last eight bytes are its CRC and its length. */
-  const finishMember = (end: number): void => {
+  /** Checks the member that ends between `from` and `to` with its CRC and its length. */
+  const finishMember = (from: number, to = from): void => {
     const member = concat(parts.splice(0));
-    if (view.getUint32(end - 4, true) !== member.length) throw damaged();
-    if (view.getUint32(end - 8, true) !== crc32(member)) throw damaged();
+    const crc = crc32(member);
+    const endsAt = (end: number) =>
+      view.getUint32(end - 4, true) === member.length && view.getUint32(end - 8, true) === crc;
+    for (let end = from; !endsAt(end); end++) if (end >= to) throw damaged();
     members.push(member);
   };
+  // Zeros may follow the last member, which can itself end with up to ten zeros.
+  let zeros = packed.length;
+  while (zeros > 11 && packed[zeros - 1] === 0) zeros--;
   const stream = new Gunzip((part) => parts.push(part));
   stream.onmember = finishMember;
-  stream.push(packed, true);
-  finishMember(packed.length);
+  // Two zeros complete the data of an empty member. fflate would read four as another header.
+  stream.push(packed.subarray(0, zeros + 2), true);
+  finishMember(zeros, Math.min(zeros + 10, packed.length));
   return members.length === 1 ? members[0] : concat(members);
 }
 

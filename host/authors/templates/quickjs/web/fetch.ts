@@ -17,6 +17,16 @@ const CREDENTIALS = ["authorization", "cookie", "proxy-authorization"];
 
 type Hop = Outgoing & { headers: Headers };
 
+/** The options of axios that standard `fetch` cannot express. build/axios.js passes them. */
+interface Hooks {
+  keepCompressed?: boolean;
+  /** Is called before a redirect is followed, and may change the headers or throw. */
+  onRedirect?(headers: Headers, count: number, isCrossOrigin: boolean): void;
+}
+type Options = RequestInit & { oncueHooks?: Hooks };
+
+const isCrossOrigin = (from: string, to: string) => new URL(from).origin !== new URL(to).origin;
+
 /** Returns the request that a redirect asks for. */
 function redirected({ method, url, headers, body }: Hop, status: number, location: string): Hop {
   // A header's value has one character for each byte, and browsers read this one as UTF-8.
@@ -41,7 +51,11 @@ function decompress(body: Bytes, encodings: string): Bytes {
       if (!/gzip|deflate/.test(encoding)) throw new Error("only gzip and deflate are supported");
       bytes = (encoding === "deflate" ? inflate : gunzip)(bytes) as Bytes;
     } catch (cause) {
-      throw new TypeError(`the body is packed (${encoding}) and cannot be unpacked`, { cause });
+      throw new TypeError(
+        `the body is compressed (${encoding}) and cannot be decompressed: ` +
+          `${(cause as Error).message}; send the header "Accept-Encoding: identity"`,
+        { cause },
+      );
     }
   }
   return bytes.slice();
@@ -66,7 +80,7 @@ function addCacheHeaders({ cache, headers }: Request): void {
   if (cache !== "no-cache" && !headers.has("pragma")) headers.set("pragma", "no-cache");
 }
 
-async function follow(request: Request): Promise<Response> {
+async function follow(request: Request, hooks: Hooks = {}): Promise<Response> {
   if (request.integrity) throw new TypeError("fetch does not check integrity here; use subtle");
   if (!/^(about:client)?$/.test(request.referrer)) {
     throw new TypeError("fetch has no referrer option here; set the header Referer");
@@ -82,7 +96,7 @@ async function follow(request: Request): Promise<Response> {
     const headers = new Headers(fields);
     const location = REDIRECTS.includes(status) ? headers.get("location") : null;
     if (location === null || request.redirect === "manual") {
-      const encodings = headers.get("content-encoding") ?? "";
+      const encodings = hooks.keepCompressed ? "" : (headers.get("content-encoding") ?? "");
       const hasBody = hop.method !== "HEAD" && !WITHOUT_BODY.includes(status);
       const received = hasBody ? new Content(() => decompress(body, encodings)) : null;
       const facts = { status, url: hop.url.split("#")[0], redirected: redirects > 0 };
@@ -90,16 +104,18 @@ async function follow(request: Request): Promise<Response> {
     }
     if (request.redirect === "error") throw new TypeError("fetch failed: unexpected redirect");
     if (redirects === MAX_REDIRECTS) throw new TypeError("fetch failed: too many redirects");
-    hop = redirected(hop, status, location);
+    const next = redirected(hop, status, location);
+    hooks.onRedirect?.(next.headers, redirects + 1, isCrossOrigin(hop.url, next.url));
+    hop = next;
   }
 }
 
-async function fetch(input: unknown, options?: RequestInit): Promise<Response> {
+async function fetch(input: unknown, options?: Options): Promise<Response> {
   needInstance();
   // A failure happens in the event loop, whose stack does not say which call it belongs to.
   const { stack } = new Error();
   try {
-    return await follow(new Request(input, options));
+    return await follow(new Request(input, options), options?.oncueHooks);
   } catch (error) {
     if (error instanceof TypeError) error.stack = stack;
     throw error;

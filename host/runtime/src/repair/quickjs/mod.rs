@@ -29,7 +29,8 @@ pub(crate) const GUARD: &str = "oncue:dropped-promise";
 /// could be committed although the async work failed or never ran.
 pub(crate) const DROPPED_PROMISE: &str = "used a promise (async, await or then) and was stopped. \
      This handler's JavaScript runtime cannot wait for promises. Remove the promise, or move the \
-     code into a project created by \"oncue new\". Those projects support promises";
+     code into a project created by \"oncue new\". Those projects support promises, except in \
+     code generated at run time (eval or new Function). Move such code into a source file";
 
 const UNKNOWN_RUNTIME: &str = "was built with an unrecognised version of componentize-qjs. The \
     host may commit a message although a promise in the handler was rejected or never awaited, \

@@ -10,6 +10,9 @@ const NAMES = ["narrow", "short", "long"];
 const NUMBERS = ["numeric", "2-digit"];
 const STYLES = ["full", "long", "medium", "short"];
 
+/** US English with an hour cycle, as in "en-u-hc-h23", which temporal-polyfill uses. */
+const HOUR_CYCLE_TAG = /^en(?:-US)?-u-hc-(h11|h12|h23|h24)$/i;
+
 /** The options that are supported, with their values. */
 const VALUES: Record<string, unknown[]> = {
   calendar: ["gregory"],
@@ -52,7 +55,7 @@ export const hasTime = (it: Options): boolean =>
   Boolean(it.hour ?? it.minute ?? it.second ?? it.fractionalSecondDigits ?? it.timeStyle);
 
 /** Returns the fields to show, with the defaults and the styles applied. */
-function resolve(given: Options): Options {
+function resolve(given: Options, localeCycle: Options["hourCycle"] = "h12"): Options {
   const checked: Options = {};
   for (const [name, values] of Object.entries(VALUES)) {
     const value = Reflect.get(given, name);
@@ -60,7 +63,7 @@ function resolve(given: Options): Options {
     if (!values.includes(value)) unsupported(`${name} "${value}"`);
     Reflect.set(checked, name, value);
   }
-  const { hourCycle: asked, ...fields } = checked;
+  const { hourCycle: asked = localeCycle, ...fields } = checked;
   const styles = { ...DATE_STYLES[fields.dateStyle ?? ""], ...TIME_STYLES[fields.timeStyle ?? ""] };
   const others = { ...fields, dateStyle: undefined, timeStyle: undefined };
   if ((fields.dateStyle ?? fields.timeStyle) && (hasDate(others) || hasTime(others))) {
@@ -68,7 +71,7 @@ function resolve(given: Options): Options {
   }
   const options = { ...fields, ...(hasDate(fields) || hasTime(fields) ? styles : DATE) };
   if (!options.hour) return options;
-  const hourCycle = given.hour12 === undefined ? (asked ?? "h12") : given.hour12 ? "h12" : "h23";
+  const hourCycle = given.hour12 === undefined ? asked : given.hour12 ? "h12" : "h23";
   return { hourCycle, hour12: hourCycle < "h2", ...options };
 }
 
@@ -115,8 +118,10 @@ export class DateTimeFormat {
   readonly #pattern: string[];
 
   constructor(locales?: unknown, options: Options = {}) {
-    requireEnglish(locales);
-    this.#options = resolve(options);
+    const first = Array.isArray(locales) ? locales[0] : locales;
+    const inTag = HOUR_CYCLE_TAG.exec(String(first))?.[1].toLowerCase() as Options["hourCycle"];
+    if (!inTag) requireEnglish(locales);
+    this.#options = resolve(options, inTag);
     this.#zone = zoneNamed(options.timeZone === undefined ? "UTC" : String(options.timeZone));
     this.#pattern = patternFor(this.#options).split(/[{}]/);
   }
