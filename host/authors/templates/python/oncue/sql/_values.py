@@ -35,6 +35,14 @@ def checked_text(text: str) -> str:
         raise DataError(str(error)) from None
 
 
+def _in_utc(value: datetime) -> datetime:
+    try:
+        return value.astimezone(UTC)
+    except OverflowError:
+        problem = "a datetime parameter is outside the years 1 to 9999 in UTC"
+        raise DataError(f"{problem}; pass it as text") from None
+
+
 def _scalar(value: object) -> pg.Scalar:
     match value:
         case None:
@@ -55,7 +63,7 @@ def _scalar(value: object) -> pg.Scalar:
             return pg.Scalar_Timestamp(value.isoformat())
         case datetime():
             # A column without a time zone ignores the offset.
-            return pg.Scalar_Timestamptz(value.astimezone(UTC).isoformat())
+            return pg.Scalar_Timestamptz(_in_utc(value).isoformat())
         case date():
             return pg.Scalar_Date(value.isoformat())
         case time() if value.utcoffset() is None:
