@@ -51,7 +51,7 @@ pub(crate) enum Fault {
          pool-size"
     )]
     PoolEmpty(u32),
-    #[error("{0}")]
+    #[error("{}", with_hint(.0))]
     Server(Box<ServerError>),
     #[error(
         "the inbox table cannot be used ({cause}). Ask a database administrator to create or fix \
@@ -106,6 +106,18 @@ fn hint(error: &ConnectError) -> &'static str {
         },
         _ => "",
     }
+}
+
+/// Formats a server error, and adds a hint if the statement was cancelled.
+fn with_hint(error: &ServerError) -> String {
+    if error.sqlstate != QUERY_CANCELED {
+        return error.to_string();
+    }
+    format!(
+        "{error}. The statement may have waited for a lock; look in pg_locks for a session that \
+         has locked a table such as oncue_inbox. A commit that waits for a missing synchronous \
+         standby keeps its locks, so check the standby too"
+    )
 }
 
 impl From<ServerError> for Fault {
@@ -175,6 +187,9 @@ impl Fault {
 /// The SQLSTATE of a write in a read-only transaction.
 pub(crate) const READ_ONLY: &str = "25006";
 
+/// The SQLSTATE of a statement that timed out or was cancelled.
+pub(crate) const QUERY_CANCELED: &str = "57014";
+
 /// Returns whether the error is a serialization failure or a deadlock.
 fn is_conflict(error: &ServerError) -> bool {
     matches!(error.sqlstate.as_str(), "40001" | "40P01")
@@ -231,6 +246,22 @@ mod tests {
     fn a_timeout_names_locks_as_a_cause() {
         let text = Fault::Timeout(Duration::from_secs(10)).to_string();
         assert!(text.contains("pg_locks"), "{text}");
+    }
+
+    #[test]
+    fn a_cancelled_statement_names_locks_and_the_standby_as_causes() {
+        let text = |sqlstate: &str| {
+            let fault = Fault::from(ServerError {
+                sqlstate: sqlstate.to_owned(),
+                ..ServerError::default()
+            });
+            fault.to_string()
+        };
+        let cancelled = text(QUERY_CANCELED);
+        for part in ["57014", "pg_locks", "synchronous standby"] {
+            assert!(cancelled.contains(part), "{cancelled}");
+        }
+        assert!(!text("42501").contains("pg_locks"));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::connection::{Connection, HOST_TIMEOUT, text};
 use crate::fault::Fault;
-use crate::recent_commits::{ALARM_TIME, RECOVERY_POINT, REMEMBERED};
+use crate::recent_commits::{ALARM_TIME, EARLIER_LOSS, RECOVERY_POINT, REMEMBERED};
 use crate::values::{encode, parameter};
 
 /// The query that returns a database's id and replication history.
@@ -395,7 +395,7 @@ impl PlainCommits {
         let Some(first) = state.marks.iter().find(|mark| is_missing(mark)) else {
             return;
         };
-        let description = format!(
+        let mut description = format!(
             "database \"{database}\" has lost at least {count} of the transactions that handlers \
              committed under the grant databases-at-least-once, probably in a failover or a \
              restore. One was committed at {time}. The affected messages have left their queues \
@@ -404,6 +404,9 @@ impl PlainCommits {
             count = state.marks.iter().filter(|mark| is_missing(mark)).count(),
             time = time_of(first)
         );
+        if (state.loss.as_ref()).is_some_and(|(_, found)| found.elapsed() < ALARM_TIME) {
+            description += EARLIER_LOSS;
+        }
         tracing::error!(%database, "{description}");
         state.marks.retain(|mark| !is_missing(mark));
         state.is_stored_mark_stale = true;
@@ -429,6 +432,20 @@ mod tests {
         assert_eq!(check("7/5@03", true), None);
         assert_eq!(check("7/5@05", true).as_deref(), Some("late"));
         assert!(commits.expected(&database, "7/55@02").is_empty());
+    }
+
+    #[test]
+    fn a_second_loss_mentions_the_first() {
+        let database: DatabaseName = "reports".parse().expect("a name");
+        let commits = PlainCommits::default();
+        let lose = |mark: &str| {
+            commits.record(mark.to_owned());
+            let row = vec![Value::Single(Scalar::Text(mark.to_owned()))];
+            commits.report(&database, &[row]);
+            commits.loss().expect("an alarm")
+        };
+        assert!(!lose("7/5@01 740 0/10 1.5 early").contains(EARLIER_LOSS));
+        assert!(lose("7/5@02 741 0/20 1.5 late").contains(EARLIER_LOSS));
     }
 
     #[test]

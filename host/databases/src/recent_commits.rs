@@ -31,6 +31,10 @@ pub(crate) const ALARM_TIME: Duration = Duration::from_secs(3_600);
 /// The wording that data loss alarms use when the time at which the loss began is unknown.
 pub(crate) const RECOVERY_POINT: &str = "the point to which the database was recovered";
 
+/// The end of an alarm text that replaces one which may have covered another period.
+pub(crate) const EARLIER_LOSS: &str =
+    ". The log also reports an earlier loss; reconcile that period too";
+
 /// The SQL expression for the server's current time, in milliseconds since the Unix epoch.
 const NOW: &str = "(extract(epoch FROM now()) * 1000)::bigint";
 
@@ -90,8 +94,7 @@ impl State {
     fn raise(&mut self, database: &DatabaseName, examples: &str, mut description: String) {
         description += ". The message ids in the host's log are only examples, not a complete list";
         if self.alarm().is_some() {
-            // This description replaces one that may have covered another period.
-            description += ". The log also reports an earlier loss; reconcile that period too";
+            description += EARLIER_LOSS;
         }
         tracing::error!(%database, messages = %examples, "{description}");
         self.loss = Some((description, Instant::now()));

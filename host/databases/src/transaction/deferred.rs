@@ -14,7 +14,7 @@ use oncue_core::sql::ServerError;
 use super::statement::CANCEL_DELAY;
 use crate::connection::{Connection, HOST_TIMEOUT, durable_level};
 use crate::connector::Backend;
-use crate::fault::Fault;
+use crate::fault::{Fault, QUERY_CANCELED};
 use crate::pool::Pool;
 use crate::reply::Reply;
 use crate::values::parameter;
@@ -22,8 +22,6 @@ use crate::wire::Parameter;
 
 pub(super) const INBOX_CHANGED: &str = "the transaction was rolled back, because a message's row \
     in oncue_inbox was changed; handlers must not write to that table";
-
-const QUERY_CANCELED: &str = "57014";
 
 const SAVE_ROLE: &str =
     "SELECT pg_catalog.set_config('oncue.role', pg_catalog.current_setting('role'), true)";

@@ -31,6 +31,11 @@ const MAX_LAG: Millis = 120_000;
 /// The maximum number of queues whose alarms about expired messages are preserved across a restart.
 const MAX_QUEUES: usize = 1_000;
 
+/// The end of an alarm text that has replaced one from before a restart or a failover. The two
+/// texts may describe the same loss, because a restarted host can detect a loss again.
+const EARLIER_LOSS: &str = ". An earlier loss was reported before the host restarted or failed \
+    over. Find that report in the log, and reconcile its period too if it differs";
+
 /// The stored record of recently lost messages and database commits. It is used to raise their
 /// alarms again after a restart.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -162,15 +167,23 @@ impl RecentLosses {
     /// text for each.
     ///
     /// `reports` lists the losses that the connection pools currently report. Recent losses from
-    /// before the host restarted stay on the list too.
+    /// before the host restarted stay on the list too. A report that replaces such a loss mentions
+    /// it.
     pub(super) fn update_lost_commits(
         &mut self,
         reports: Vec<(DatabaseName, String)>,
         now: Timestamp,
     ) -> Vec<String> {
-        self.databases
-            .retain(|_, it| !it.is_current && now.since(it.reported) < REMEMBERED);
-        for (database, detail) in reports {
+        let mut previous = std::mem::take(&mut self.databases);
+        previous.retain(|_, it| it.is_current || now.since(it.reported) < REMEMBERED);
+        for (database, mut detail) in reports {
+            // The pool knows only the losses that it has detected since the host started.
+            let hides_earlier = previous.remove(&database).is_some_and(|it| {
+                it.detail.ends_with(EARLIER_LOSS) || (!it.is_current && it.detail != detail)
+            });
+            if hides_earlier {
+                detail.push_str(EARLIER_LOSS);
+            }
             let loss = LostCommits {
                 detail,
                 reported: now,
@@ -178,7 +191,17 @@ impl RecentLosses {
             };
             self.databases.insert(database, loss);
         }
+        previous.retain(|_, it| !it.is_current);
+        self.databases.append(&mut previous);
         Vec::from_iter(self.databases.values().map(|it| it.detail.clone()))
+    }
+
+    /// Returns whether a database's alarm text differs from the text in the store.
+    fn has_unsaved_text(&self) -> bool {
+        self.databases.iter().any(|(database, new)| {
+            let old = self.saved.databases.get(database);
+            old.is_some_and(|old| old.detail != new.detail)
+        })
     }
 }
 
@@ -245,6 +268,7 @@ pub(super) fn has_unsaved(cx: &Context) -> bool {
         || is_ahead(&expiries, &saved.expiries, |it| *it)
         || is_ahead(&cx.losses.late_puts, &saved.late_puts, |it| *it)
         || is_ahead(&cx.losses.databases, &saved.databases, |it| it.reported)
+        || cx.losses.has_unsaved_text()
 }
 
 /// Returns whether any entry of `current` is missing from `saved`, or is more than [`MAX_LAG`]
@@ -280,6 +304,38 @@ mod tests {
         let mut at = |time| after.update_lost_commits(vec![], Timestamp(time));
         assert_eq!(at(REMEMBERED), ["lost"]);
         assert!(at(REMEMBERED + 5).is_empty());
+    }
+
+    #[test]
+    fn a_loss_after_a_restart_mentions_the_earlier_loss() {
+        let report = |losses: &mut RecentLosses, text: &str, time| {
+            let reports = vec![("bank".parse().expect("a name"), text.to_owned())];
+            let texts = losses.update_lost_commits(reports, Timestamp(time));
+            texts.concat()
+        };
+        let restart = |before: &RecentLosses| {
+            let stored = serde_json::to_vec(&before.databases).expect("plain data");
+            let mut after = RecentLosses {
+                databases: serde_json::from_slice(&stored).expect("stored losses"),
+                ..RecentLosses::default()
+            };
+            after.saved.databases.clone_from(&after.databases);
+            after
+        };
+        let mut first = RecentLosses::default();
+        assert_eq!(report(&mut first, "one", 5), "one");
+        assert_eq!(report(&mut restart(&first), "one", 6), "one");
+        assert_eq!(report(&mut restart(&first), "two", REMEMBERED + 5), "two");
+
+        let mut second = restart(&first);
+        assert!(!second.has_unsaved_text());
+        let both = format!("two{EARLIER_LOSS}");
+        for time in [6, 7] {
+            assert_eq!(report(&mut second, "two", time), both);
+        }
+        assert!(second.has_unsaved_text());
+        assert_eq!(report(&mut restart(&second), "two", 8), both);
+        assert!(second.update_lost_commits(vec![], Timestamp(8)).is_empty());
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl Subscriber for Lines {
             fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
                 match field.name() {
                     "message" => self.0.insert_str(0, &format!("{value:?}")),
-                    "reason" => self.0.push_str(&format!(": {value:?}")),
+                    "reason" | "error" => self.0.push_str(&format!(": {value:?}")),
                     _ => {}
                 }
             }
@@ -92,7 +92,7 @@ fn a_held_start_is_logged_when_its_reason_is_new_and_not_each_time_it_is_tried()
 }
 
 /// The lines with `word` that are logged during `act`.
-fn logged(word: &str, act: impl FnOnce()) -> Vec<String> {
+pub(crate) fn logged(word: &str, act: impl FnOnce()) -> Vec<String> {
     let lines = Lines::default();
     let _second = tracing::Dispatch::new(Lines::default());
     tracing::subscriber::with_default(lines.clone(), act);

@@ -19,6 +19,7 @@ use std::sync::atomic::AtomicBool;
 
 use oncue_core::message::MessageId;
 use oncue_core::names::{DatabaseName, QueueName};
+use oncue_core::time::Millis;
 use parking_lot::Mutex;
 
 use self::effects::InboxSecret;
@@ -42,6 +43,9 @@ pub const MAX_UNCOUNTED: u32 = 10;
 
 /// The maximum number of messages for which a count of transient database errors is kept.
 const MAX_REMEMBERED: usize = 10_000;
+
+/// The shortest time between two warnings about one database's interruptions, in milliseconds.
+const WARNING_PERIOD: Millis = 60_000;
 
 /// The counters of one database since the host started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,6 +81,8 @@ pub struct SharedDatabases {
     identities: InboxIdentities,
     counts: Mutex<BTreeMap<DatabaseName, DatabaseCounts>>,
     uncounted: Mutex<BTreeMap<MessageId, u32>>,
+    /// When the next warning about an interruption may be logged, for each database.
+    next_warning: Mutex<BTreeMap<DatabaseName, Millis>>,
 }
 
 impl SharedDatabases {
@@ -91,6 +97,7 @@ impl SharedDatabases {
             identities: InboxIdentities::default(),
             counts: Mutex::default(),
             uncounted: Mutex::default(),
+            next_warning: Mutex::default(),
         }
     }
 
@@ -109,6 +116,17 @@ impl SharedDatabases {
     /// transaction has an unknown outcome).
     pub(crate) fn is_backlogged(&self, name: &DatabaseName) -> bool {
         self.counts(name).in_doubt >= MAX_IN_DOUBT
+    }
+
+    /// Returns whether a warning about an interrupted unit of work is due for a database. If so,
+    /// postpones the next warning. `now` is a reading of the monotonic clock.
+    pub(crate) fn take_warning(&self, name: &DatabaseName, now: Millis) -> bool {
+        let mut next_warning = self.next_warning.lock();
+        let is_due = next_warning.get(name).is_none_or(|next| now >= *next);
+        if is_due {
+            next_warning.insert(name.clone(), now.saturating_add(WARNING_PERIOD));
+        }
+        is_due
     }
 
     /// Records a transient database error, such as a deadlock, for a message. Returns true if the

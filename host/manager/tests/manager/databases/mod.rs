@@ -4,6 +4,7 @@ mod admission;
 mod at_least_once;
 mod discards;
 mod doubts;
+mod interruptions;
 mod operator;
 mod reapplied_puts;
 mod redrives;

@@ -323,7 +323,7 @@ impl LiveSession {
         match committed {
             Ok(()) => Ok(committing.decided()),
             Err(DatabaseError::Unavailable(why)) if !canary("lost-reply-means-rollback") => {
-                super::report_storage_failure(&self.shared, &database, &why);
+                super::report_outage(self, &database, &why);
                 let why = format!(
                     "{why}; it is unknown whether the transaction committed. The transaction's \
                      messages are held until the host can reach the database and check the \

@@ -30,7 +30,6 @@ use super::session::LiveSession;
 use crate::contract::database::{DatabaseError, Outage};
 use crate::contract::port::PortError;
 use crate::contract::task::{CallReport, Delivered};
-use crate::queues::ManagerState;
 use crate::queues::databases::MAX_UNCOUNTED;
 use crate::queues::event::Event;
 use crate::tasks::handler::Handler;
@@ -121,7 +120,7 @@ impl SqlWork {
             return self.interrupted(why);
         }
         if let DatabaseError::Unavailable(outage) = why {
-            report_storage_failure(&task.shared, database, outage);
+            report_outage(task, database, outage);
         }
         let why = task.notes.masked(why);
         let input = task.unit.lock().input;
@@ -135,11 +134,27 @@ impl SqlWork {
     }
 }
 
-/// Notifies the scheduler if `outage` is a failure of the database's disk or files.
-fn report_storage_failure(shared: &ManagerState, database: &DatabaseName, outage: &Outage) {
+/// Logs `outage`, and notifies the scheduler if it is a failure of the database's disk or files.
+fn report_outage(task: &Task, database: &DatabaseName, outage: &Outage) {
+    let error = outage.details.as_ref().unwrap_or(&outage.summary);
+    log_interruption(task, database, error);
     if outage.is_storage_failure {
         let failed = Event::DatabaseStorageFailed(database.clone(), outage.summary.clone());
-        shared.inbox.push(failed);
+        task.shared.inbox.push(failed);
+    }
+}
+
+/// Logs a warning with `error`, at most once a minute for each database.
+///
+/// The scheduler logs only what its health checks find, and they can pass while every transaction
+/// fails, for example because of a trigger on the inbox table.
+#[cold]
+fn log_interruption(task: &Task, database: &DatabaseName, error: &str) {
+    let shared = &task.shared;
+    if shared.databases.take_warning(database, shared.clock.ran()) {
+        let (queue, error) = (&task.spec.queue, task.notes.masked(error));
+        tracing::warn!(%database, %queue, %error, "a database failure interrupted a handler's \
+            unit of work; this is logged at most once a minute for each database");
     }
 }
 

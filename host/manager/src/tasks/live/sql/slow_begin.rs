@@ -42,6 +42,7 @@ impl SqlWork {
                  connection pooler",
                 waited = format_duration(waited)
             );
+            super::log_interruption(task, &database, &why);
             report.end = CallEnd::HostFailed(self.interrupted(why).to_string());
         }
     }

@@ -253,7 +253,7 @@ async fn begin(
         Err(error) => {
             shared.inbox.push(Event::DatabaseFailed(database.clone()));
             if let DatabaseError::Unavailable(outage) = &error {
-                super::report_storage_failure(shared, database, outage);
+                super::report_outage(task, database, outage);
             }
             Err(error)
         }
