@@ -424,3 +424,24 @@ fn an_extra_clock_reading_is_not_reported_as_a_fix() {
     desk.write("new.wasm", timed_command(log, log));
     desk.replay(&fix, "cured");
 }
+
+#[test]
+fn a_delay_that_a_running_clock_does_not_repeat_is_not_reported_as_fixed() {
+    let desk = Desk::with(&[]);
+    // Fails at today's date, to get a recording, and otherwise only after a delay of an hour.
+    let late = "(if (i32.or (i64.gt_u (local.get $from) (i64.const 1000000000000000000))
+        (i64.gt_u (i64.sub (call $now) (local.get $from)) (i64.const 3600000000000)))
+        (then unreachable))";
+    let deployed = desk.home.plugins().join("timed.wasm");
+    fs::write(deployed, timed_command("", late)).unwrap();
+    desk.host.wait_for_plugin("timed", "ready");
+    let mut recording = desk.recording(&desk.fails("timed", "x"));
+    let two_hours = 7_200_000_000_000_u64;
+    recording["clocks"]["wall"] = json!([1, two_hours, two_hours]);
+    desk.write("failure.json", recording.to_string());
+    desk.replay(&["failure.json"], "same-end");
+
+    desk.write("new.wasm", timed_command("(drop (call $now))", late));
+    let report = desk.replay(&["failure.json", "--plugin", "new.wasm"], "inconclusive");
+    says(&report["notes"], "recorded timing");
+}

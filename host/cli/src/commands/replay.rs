@@ -9,6 +9,7 @@ use std::path::Path;
 use oncue_api_types::client::MessageJson;
 use oncue_authors::args::replay::ReplayArgs;
 use oncue_authors::handler_tests::replay;
+use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::printable::escape_json;
@@ -74,7 +75,19 @@ pub(super) fn fetch(
     message: Option<impl ToString>,
 ) -> Result<String, Failure> {
     let request = Request::get(&["tasks", task, "recording"]).query("message", message);
-    Ok(format!("{:#}\n", context.client.ask(request)?))
+    let recording = context.client.ask(request).map_err(with_needed_rights)?;
+    Ok(format!("{recording:#}\n"))
+}
+
+/// Adds the rights that a recording needs to a refusal, because the host names only the first
+/// missing right.
+fn with_needed_rights(mut failure: Failure) -> Failure {
+    if failure.code == Some(Code::NotPermitted) {
+        let rights = "a recording needs both the rights \"observe\" and \"browse\" \
+            (--role observer --browse '*'): ";
+        failure.message.insert_str(0, rights);
+    }
+    failure
 }
 
 /// Returns the id of the task whose failure dead-lettered message `id`.
@@ -122,4 +135,16 @@ pub(super) fn save(file: &Path, text: &str) -> Result<(), Failure> {
         };
         Failure::new(exit, format!("file \"{}\" {fact}", file.display()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denied_recording_names_both_rights() {
+        let text = |code| with_needed_rights(Failure::coded(code, "refused")).message;
+        assert!(text(Code::NotPermitted).contains("--role observer --browse '*'"));
+        assert!(!text(Code::Unreachable).contains("observer"));
+    }
 }

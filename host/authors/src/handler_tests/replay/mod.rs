@@ -194,14 +194,8 @@ fn confirm_fix(
                 .to_owned(),
         );
     }
-    if !draws_the_same
-        && let Some(recording) = clocks::running(tried)
-        && let Attempt::Failed(reason) = attempt(bench, recording)
-    {
-        return Err(format!(
-            "this version succeeds with the recorded clock readings, but fails with a running \
-             clock ({reason})"
-        ));
+    if !draws_the_same {
+        clocks::check(bench, tried, failed, recorded)?;
     }
     if !may_be_lucky {
         return Ok(failed.is_none().then(|| baseline::NOT_COMPARED.to_owned()));

@@ -75,11 +75,12 @@ impl fmt::Display for Doubt {
 }
 
 /// Returns whether the recorded handler may have seeded a random number generator, which is the
-/// case if it read random bytes or the clock. A recording that carries notes may be incomplete, so
+/// case if it read random bytes or a clock. A recording that carries notes may be incomplete, so
 /// it also returns true.
 pub(super) fn may_be_seeded(recording: &Recording) -> bool {
     !(recording.random.0.is_empty()
         && recording.clocks.wall.is_empty()
+        && recording.clocks.monotonic.is_empty()
         && recording.notes.is_empty())
 }
 
@@ -97,7 +98,8 @@ pub(super) fn reseeded(recording: &Recording, seed: u32) -> Recording {
     let mut copy = recording.clone();
     copy.random = Blob(bytes.take(length).collect());
     let shift = number(0) % MAX_CLOCK_SHIFT;
-    for reading in &mut copy.clocks.wall {
+    let clocks = &mut copy.clocks;
+    for reading in clocks.wall.iter_mut().chain(&mut clocks.monotonic) {
         *reading = reading.saturating_add(shift);
     }
     copy
