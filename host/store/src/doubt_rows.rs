@@ -1,8 +1,12 @@
 //! The names of the queue manager's rows that mark messages as in doubt. A repair reads these rows
-//! to tell a lost message from one that may already have been delivered.
+//! to tell a lost message from one that may already have been delivered. A restore reads them to
+//! warn of messages that other queue managers may have sent since the backup.
 
 /// The key-value namespace for the progress of each channel, including its unconfirmed batch.
 pub const CHANNEL_PROGRESS: &str = "oncue/sent";
+
+/// The key-value namespace for the progress of each incoming channel. Each key is a sender's name.
+pub const INCOMING_CHANNELS: &str = "oncue/received";
 
 /// The key-value namespace that tracks in-doubt transactions on external databases. Each key ends
 /// with `/` and the id of the message that the transaction processed.

@@ -27,7 +27,7 @@ use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 
 /// The key-value namespace that tracks the messages received from each remote queue manager. The
 /// key is the manager's name, and the value is a [`Received`].
-const RECEIVED: &str = "oncue/received";
+const RECEIVED: &str = oncue_store::doubt_rows::INCOMING_CHANNELS;
 
 /// The key-value namespace for a dummy write, with which the host confirms that it still owns the
 /// store.

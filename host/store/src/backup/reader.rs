@@ -8,6 +8,7 @@ use oncue_core::unit_of_work::{DATABASE_ROW, RecordKind};
 
 use super::frame::Frames;
 use super::{FileError, Record, Summary};
+use crate::doubt_rows::INCOMING_CHANNELS;
 
 /// The highest message sequence number that a valid backup may contain. No real store reaches it,
 /// and the limit leaves ample room before message ids overflow.
@@ -23,6 +24,8 @@ pub struct Reader<R> {
     body_bytes_left: u64,
     /// The number of database definitions read so far.
     databases: u64,
+    /// The number of incoming channels read so far.
+    incoming_channels: u64,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -47,6 +50,7 @@ impl<R: BufRead> Reader<R> {
             messages: 0,
             body_bytes_left: 0,
             databases: 0,
+            incoming_channels: 0,
         })
     }
 
@@ -67,6 +71,11 @@ impl<R: BufRead> Reader<R> {
     /// Returns the number of database definitions read so far.
     pub fn databases(&self) -> u64 {
         self.databases
+    }
+
+    /// Returns the number of incoming channels read so far.
+    pub fn incoming_channels(&self) -> u64 {
+        self.incoming_channels
     }
 
     /// Returns the next record and its data, or `None` at the end of the backup.
@@ -107,6 +116,10 @@ impl<R: BufRead> Reader<R> {
                 name,
             } if name.starts_with(DATABASE_ROW) => {
                 self.databases += 1;
+                return Ok(());
+            }
+            Record::State { namespace, .. } if namespace == INCOMING_CHANNELS => {
+                self.incoming_channels += 1;
                 return Ok(());
             }
             Record::Begin(_) => return Err("the backup has two header records"),

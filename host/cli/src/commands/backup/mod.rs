@@ -84,6 +84,12 @@ impl BackupInfo {
     }
 }
 
+/// Reports the databases and sending queue managers that a restore does not roll back.
+fn note_external_state<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
+    note_databases(screen, reader);
+    warn_of_incoming_channels(screen, reader);
+}
+
 /// Prints a note that a backup does not include the data in external databases. Does nothing if the
 /// backup defines no such database.
 fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
@@ -99,6 +105,20 @@ fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
              \"oncue explain\" prints for that queue. A message that an application puts again is \
              handled as a new message",
             databases = number_of(reader.databases(), "database")
+        ));
+    }
+}
+
+/// Warns that a restored store may lack messages that other queue managers have already deleted.
+/// Does nothing if the backup shows no incoming channel.
+fn warn_of_incoming_channels<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
+    if reader.incoming_channels() > 0 {
+        screen.warn_incomplete(&format!(
+            "the backup shows {channels}. Any messages that arrived after the backup are missing, \
+             and their senders have already deleted them. An idle channel does not detect this. \
+             After you start the host, run \"oncue channel ping NAME\" on each sending queue \
+             manager, where NAME is the name of the restored queue manager",
+            channels = number_of(reader.incoming_channels(), "incoming channel")
         ));
     }
 }

@@ -93,7 +93,7 @@ pub(in crate::commands) fn run(
          the host. To check its definitions before any handler runs, start it with \
          \"oncue serve --paused\"",
     );
-    super::note_databases(screen, &reader);
+    super::note_external_state(screen, &reader);
     if has_no_tokens {
         screen.warn_incomplete(&format!(
             "the host that was backed up required tokens, so the restore created an empty \

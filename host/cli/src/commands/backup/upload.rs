@@ -51,7 +51,7 @@ pub(super) fn run(
          its own plugins and tokens to the store, for all hosts to use. Start the most recently \
          active host that still has those files first, because its files are the newest",
     );
-    super::note_databases(&context.screen, reader);
+    super::note_external_state(&context.screen, reader);
     // `data` is only a staging area here, and need not belong to the host that starts first.
     super::tokens::warn_of_revocations(&context.screen, reader.summary(), Path::new("DIR"));
     Ok(())
