@@ -153,11 +153,11 @@ pub enum OpenError {
         file = path.display()
     )]
     FormatFile { path: PathBuf },
-    /// Commits that were acknowledged are missing from the store.
+    /// Commits that were acknowledged may be missing from the store.
     #[error(
-        "store directory \"{directory}\" has lost acknowledged commits: {what}. You can restore a \
-         backup (which undoes all later puts and gets), or continue without those commits by \
-         running {repair} [store-corrupt]",
+        "store directory \"{directory}\" may have lost acknowledged commits: {what}. You can \
+         restore a backup (which undoes all later puts and gets), or continue without those \
+         commits by running {repair} [store-corrupt]",
         repair = repair_command(path),
         directory = path.display()
     )]

@@ -11,10 +11,12 @@
 //! If only the content differs, the request counts as a retry, because a second request could
 //! repeat an effect such as a payment.
 
+use oncue_core::message::MessageId;
+use oncue_core::unit_of_work::DOUBTFUL_DIGEST;
 use oncue_store::{KnownKey, StoreError};
 use sha2::{Digest as _, Sha256};
 
-use crate::contract::port::PutRequest;
+use crate::contract::port::{PortError, PutRequest};
 use crate::contract::put::REQUEST_KEY_PREFIX;
 use crate::tasks::open_unit::OpenUnit;
 
@@ -50,6 +52,12 @@ pub(super) fn content_hash(request: &PutRequest) -> ShortHash {
     hash.update(serde_json::to_vec(&headers).expect("headers are plain data"));
     hash.update(&request.body[..]);
     shorten(&hash.finalize())
+}
+
+/// Returns whether a repair has marked the key `known`, because its message may have been lost. The
+/// mark replaces the digest, so the key no longer shows which handler used it.
+fn is_doubtful(known: &KnownKey) -> bool {
+    known.body_digest == Some(DOUBTFUL_DIGEST)
 }
 
 /// Identifies a request/reply call by the handler that makes it, the messages that the handler has
@@ -154,15 +162,47 @@ impl Requester<'_> {
         let (key, known) = match look_up(&reserved)? {
             Some(known) => (reserved, Some(known)),
             None => match look_up(&usual)? {
-                Some(known) if !self.owns(&known) => (reserved, None),
+                Some(known) if !self.owns(&known) && !is_doubtful(&known) => (reserved, None),
                 known => (usual, known),
             },
         };
         Ok(match known {
-            Some(known) if !self.repeats(&known) => (separate, None),
+            // A doubtful key may belong to this request, which a new key would send again.
+            Some(known) if !self.repeats(&known) && !is_doubtful(&known) => (separate, None),
             known => (key, known),
         })
     }
+}
+
+/// Checks a request against `known`, the record that its idempotency key already has. Fails if a
+/// repair has marked the key as doubtful, and logs a warning if the request has changed.
+pub(super) fn check_earlier(requester: &Requester<'_>, known: &KnownKey) -> Result<(), PortError> {
+    if is_doubtful(known) {
+        return Err(PortError::Cut(format!(
+            "the handler's request to another queue is refused because it could be a duplicate. A \
+             repair of the store may have lost the earlier request {id}. Discard the handler's \
+             message if that request took effect, and otherwise resend it [duplicate-key]",
+            id = known.id
+        )));
+    }
+    if requester.has_changed(known) {
+        warn_of_changed_request(requester.process, known.id);
+    }
+    Ok(())
+}
+
+/// Logs a warning that a retried handler changed the content of its request. The handler receives
+/// the reply to the original request, `first`.
+///
+/// The change is not treated as an error, because that would break every handler whose requests
+/// contain a timestamp.
+fn warn_of_changed_request(process: &str, first: MessageId) {
+    tracing::warn!(
+        process,
+        "a retried handler changed the content of its request to another queue. A request is sent \
+         only once, so the handler receives the reply to the original request {first} instead. \
+         Keep timestamps and random values out of requests"
+    );
 }
 
 #[cfg(test)]
@@ -211,11 +251,23 @@ mod tests {
             (USUAL, Some(attempt(2, 2)), (SEPARATE, false)),
             (RESERVED, Some(attempt(2, 2)), (SEPARATE, false)),
             (SEPARATE, Some(attempt(1, 2)), (SEPARATE, true)),
+            (USUAL, Some(DOUBTFUL_DIGEST), (USUAL, true)),
+            (RESERVED, Some(DOUBTFUL_DIGEST), (RESERVED, true)),
         ] {
             let id = "0".repeat(24).parse().expect("an id");
             let look_up = |key: &str| Ok((key == stored).then_some(KnownKey { id, body_digest }));
             let (key, known) = requester.key("7/1", look_up).expect("a key");
             assert_eq!((key.as_str(), known.is_some()), expected, "{body_digest:?}");
         }
+    }
+
+    #[test]
+    fn a_request_with_a_doubtful_key_is_refused() {
+        let id = "0".repeat(24).parse().expect("an id");
+        let requester = requester("charge", "orders");
+        let check = |body_digest| check_earlier(&requester, &KnownKey { id, body_digest });
+        assert!(check(Some(requester.digest())).is_ok());
+        let refusal = check(Some(DOUBTFUL_DIGEST));
+        assert!(matches!(refusal, Err(PortError::Cut(_))));
     }
 }

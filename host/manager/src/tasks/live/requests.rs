@@ -275,8 +275,8 @@ impl LiveSession {
             true => shared.find_key_on_any_route(&target, key),
             false => shared.store.key(&put.queue, &route.key(key), shared.now()),
         })?;
-        if let Some(known) = known.as_ref().filter(|it| requester.has_changed(it)) {
-            warn_of_changed_request(requester.process, known.id);
+        if let Some(known) = &known {
+            request_keys::check_earlier(&requester, known)?;
         }
         let mark = match unit.input {
             Some(input) if known.is_none() => self.check_mark(input, &requester)?,
@@ -444,20 +444,6 @@ impl LiveSession {
             }
         }
     }
-}
-
-/// Logs a warning that a retried handler changed the content of its request. The handler receives
-/// the reply to the original request, `first`.
-///
-/// The change is not treated as an error, because that would break every handler whose requests
-/// contain a timestamp.
-fn warn_of_changed_request(process: &str, first: MessageId) {
-    tracing::warn!(
-        process,
-        "a retried handler changed the content of its request to another queue. A request is sent \
-         only once, so the handler receives the reply to the original request {first} instead. \
-         Keep timestamps and random values out of requests"
-    );
 }
 
 /// Creates the tracing span for sending a request message.

@@ -4,8 +4,9 @@
 //! same folder, so that its report is complete. The store never deletes the folder.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -156,6 +157,23 @@ impl Archive {
         Ok(all)
     }
 
+    /// Streams `entries` to the file `name`, unless this repair has already written that file.
+    /// Returns the number of entries in the file. The file is created even if there are no entries.
+    pub(crate) fn list_once(
+        &self,
+        name: &str,
+        entries: impl Iterator<Item = io::Result<String>>,
+    ) -> io::Result<usize> {
+        let Some(folder) = self.make_folder()? else {
+            return count(entries);
+        };
+        let path = folder.join(name);
+        if !path.try_exists()? {
+            try_replace(&folder, name, entries)?;
+        }
+        count(io::BufReader::new(File::open(path)?).lines())
+    }
+
     /// Returns the entries that this repair has added to its list of lost data so far.
     pub(crate) fn listed(&self) -> io::Result<Vec<String>> {
         self.folder()
@@ -224,6 +242,10 @@ fn read_lines(path: &Path) -> io::Result<Vec<String>> {
     Ok(text.lines().map(str::to_owned).collect())
 }
 
+fn count(mut lines: impl Iterator<Item = io::Result<String>>) -> io::Result<usize> {
+    lines.try_fold(0, |total, line| line.map(|_| total + 1))
+}
+
 /// Atomically replaces the file `name` in `folder` with `lines`, so that a crash cannot leave it
 /// partly written.
 fn replace<'a>(
@@ -231,10 +253,19 @@ fn replace<'a>(
     name: &str,
     lines: impl Iterator<Item = &'a String>,
 ) -> io::Result<()> {
+    try_replace(folder, name, lines.map(Ok))
+}
+
+/// Works like [`replace`], but leaves the file unchanged if one of `lines` is an error.
+fn try_replace<T: Display>(
+    folder: &Path,
+    name: &str,
+    lines: impl Iterator<Item = io::Result<T>>,
+) -> io::Result<()> {
     let temporary = folder.join(name).with_extension("new");
     let mut file = io::BufWriter::new(File::create(&temporary)?);
     for line in lines {
-        writeln!(file, "{line}")?;
+        writeln!(file, "{}", line?)?;
     }
     file.into_inner()?.sync_all()?;
     fs::rename(temporary, folder.join(name))?;

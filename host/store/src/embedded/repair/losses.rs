@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::message::{MessageId, Sequence};
 
-use super::doubtful_keys;
 use super::doubts::Doubts;
 use super::scan::{self, INDEXES, Origins};
+use super::{doubtful_keys, reappeared};
 use crate::StoreError;
 use crate::embedded::directory::archive::{Archive, LIST_FILE};
 use crate::embedded::engine::{Change, Engine, View, WriteFault};
@@ -197,6 +197,8 @@ pub(crate) fn find_losses(
         let lines = [UNLISTED_LOSSES.to_owned()];
         archive.report(&lines).map_err(WriteFault::from)?;
     }
+    let name = |number| found.queue_name(number);
+    reappeared::list(engine, &found.view, &found.intact, name, suspects, archive)?;
     Ok(found.losses)
 }
 

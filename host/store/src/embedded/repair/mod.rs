@@ -3,6 +3,7 @@
 mod doubtful_keys;
 mod doubts;
 pub(super) mod losses;
+pub(super) mod reappeared;
 pub(super) mod rebuild;
 mod scan;
 mod states;

@@ -19,7 +19,7 @@ use crate::embedded::format::layout::{FLUSH_KEY, Space};
 use crate::embedded::legacy::copy::copy_folder;
 use crate::embedded::open::recovery;
 use crate::embedded::open::trees;
-use crate::embedded::repair::losses;
+use crate::embedded::repair::{losses, reappeared};
 use crate::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use crate::log::{HIGH_WATER_FILE, segment_name};
 
@@ -102,7 +102,8 @@ impl SalvagedCopy {
         }
         // Drop references to the report's files, which are deleted with the temporary store.
         let (lines, hint) = (store.accepted_losses(), losses::list_hint());
-        warnings.extend(lines.iter().skip(1).map(|line| line.replace(&hint, "")));
+        let without_files = |line: &String| line.replace(&hint, "").replace(reappeared::HINT, "");
+        warnings.extend(lines.iter().skip(1).map(without_files));
         Ok(Self {
             store,
             warnings,

@@ -12,10 +12,15 @@ use crate::rig::{END, Rig};
 fn a_put_with_a_doubtful_key_is_refused_unless_the_host_generated_the_key() {
     let generated = [
         ("oncue.schedule/1", None),
-        ("request/5f3a9c010000010000000007/1", Some(1)),
-        ("a@b/oncue.request/5f3a9c010000010000000007/1/p", Some(1)),
+        ("oncue.request/5f3a9c010000010000000007/1/p", Some(1)),
     ];
-    let doubtful = ["late", "request/7/1"];
+    let doubtful = [
+        "late",
+        "request/7/1",
+        "request/5f3a9c010000010000000007/1",
+        "shop/request/5f3a9c010000010000000007/1",
+        "a@b/oncue.request/5f3a9c010000010000000007/1/p",
+    ];
     let (mut rig, home) = Embedded::rig(options());
     let q = rig.define("q");
     rig.draft(&q).key("intact", Some(1), END).send();
