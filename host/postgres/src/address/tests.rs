@@ -145,6 +145,10 @@ fn a_variable_stops_a_host_only_where_libpq_would_enforce_it() {
         ("host=db", "PGSSLCERT", MISSING, true),
         ("host=db", "PGSSLKEY", MISSING, true),
         ("host=db", "PGGSSENCMODE", "require", false),
+        ("host=db", "PGSERVICE", "s", false),
+        ("host=db", "PGSERVICE", "", true),
+        (require, "PGSERVICE", "s", true),
+        ("host=/run/pg", "PGSERVICE", "s", true),
     ] {
         let variable = |asked: &str| (asked == name).then(|| value.to_owned());
         let connector = match Address::parse_in(text, variable) {

@@ -25,9 +25,9 @@ pub(crate) fn of_handshake(error: &Error) -> Option<String> {
         }
         Error::InvalidCertificate(CertificateError::Other(other)) => {
             if let Some(webpki::Error::CaUsedAsEndEntity) = other.0.downcast_ref() {
-                "the server's certificate has CA:TRUE, which marks a CA certificate. If the \
-                 certificate is self-signed, add it to the sslrootcert file. Otherwise, reissue it \
-                 with CA:FALSE"
+                "the server's certificate is not trusted. If it is self-signed, add it to the \
+                 sslrootcert file. Otherwise, reissue it with CA:FALSE, because it has CA:TRUE, \
+                 which marks a CA certificate"
             } else {
                 return other.0.downcast_ref::<Defect>().map(ToString::to_string);
             }
