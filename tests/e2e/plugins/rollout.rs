@@ -173,6 +173,8 @@ fn a_paused_rollout_gives_a_third_version_no_messages() {
     assert_eq!(next["digest"], digest(&version(3)));
     assert_eq!(next["share"], 0);
     serves(&host, "p", &version(1));
+    let said = run(&host, "plugin rollback p", 0);
+    assert!(said.contains("rollout.share is still 0"), "{said}");
 }
 
 fn page_at(host: &Host, path: &str) -> String {

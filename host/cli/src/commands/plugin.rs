@@ -329,7 +329,9 @@ fn rollback(context: &Context, args: &PluginArg) -> Result<(), Failure> {
     let sentence = format!(
         "plugin \"{name}\" now uses version {digest}. The rollback lasts until you put a \
          different build in the plugins directory; copying the same build again does not end the \
-         rollback. The manifest file is not reverted, so undo any manifest changes yourself"
+         rollback. The manifest file is not reverted, so undo any manifest changes yourself. If \
+         you paused a rollout, rollout.share is still 0; raise it, or the next version gets all \
+         messages at once"
     );
     done(context, &answer, &sentence)
 }

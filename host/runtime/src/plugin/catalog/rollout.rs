@@ -276,8 +276,9 @@ impl PluginEntry {
             Action::Warn(format!(
                 "plugin \"{plugin}\": no gradual rollout was started. The new version {short} gets \
                  all messages although rollout.share is {share}. The plugin has no previous \
-                 version to share them with, because it is new or its file was removed (next time, \
-                 overwrite the file without removing it first)",
+                 version to share them with, because it is new, the store was restored into a new \
+                 data directory, or its file was removed (next time, overwrite the file without \
+                 removing it first). After a restore, check that this is the version you want",
                 plugin = update.plugin,
                 short = version.component.short()
             ))

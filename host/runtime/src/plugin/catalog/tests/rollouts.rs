@@ -210,6 +210,7 @@ fn a_version_whose_predecessor_was_removed_gets_all_messages_with_a_warning() {
         host.check("p", &format!("ready {two}"));
         assert_eq!((host.next(), host.warnings.len()), (None, 1));
         assert!(host.warnings[0].contains("rollout.share is 10"));
+        assert!(host.warnings[0].contains("restored into a new data directory"));
     }
 }
 
