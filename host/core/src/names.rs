@@ -46,12 +46,6 @@ impl NameError {
         Code::InvalidName
     }
 
-    /// Returns whether the invalid name was meant for a queue, including a remote one.
-    #[must_use]
-    pub fn is_about_queue(&self) -> bool {
-        matches!(self.kind, "queue" | "queue manager")
-    }
-
     /// Returns only the description of the problem and its fix, without the invalid name or the
     /// error code, for use inside a longer message.
     #[must_use]

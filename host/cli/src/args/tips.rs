@@ -3,12 +3,10 @@
 //! A suggestion is made only after parsing has failed, and only the words before the next option
 //! are considered. Nothing is suggested in doubtful cases, because a wrong tip is worse than none.
 
-use std::error::Error as _;
-
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory};
 use oncue_core::message::MessageId;
-use oncue_core::names::{NameError, QueueName};
+use oncue_core::names::QueueName;
 
 use super::{Cli, synonyms};
 
@@ -53,9 +51,13 @@ pub(crate) fn removal_warning(syntax: &str) -> Option<&'static str> {
 
 /// Returns the encoded form of a queue name that `error` refuses, if the name is valid in AMQP.
 pub(crate) fn encoded_queue(error: &clap::Error) -> Option<QueueName> {
-    let cause = error.source()?.downcast_ref::<NameError>()?;
+    let argument = error.get(ContextKind::InvalidArg)?.to_string();
     match error.get(ContextKind::InvalidValue)? {
-        ContextValue::String(name) if cause.is_about_queue() => QueueName::from_amqp(name).ok(),
+        ContextValue::String(name)
+            if argument.contains("QUEUE") && QueueName::new(name).is_err() =>
+        {
+            QueueName::from_amqp(name).ok()
+        }
         _ => None,
     }
 }

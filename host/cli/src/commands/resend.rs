@@ -117,7 +117,7 @@ fn kept_original(context: &Context, args: &ResendArgs) -> &'static str {
 fn read_body(path: &Path, max_size: u64) -> Result<Vec<u8>, Failure> {
     input::read(path, max_size).map_err(|mut failure| {
         if failure.exit == Exit::Usage {
-            failure.message.push_str(" If so, raise --max-size");
+            failure.message.push_str(". If so, raise --max-size");
         }
         failure
     })
