@@ -18,6 +18,7 @@ use super::pending_puts::{RedrivenKeys, pending_key};
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::queues::pending::settlement;
+use crate::queues::redriven::mark_redriven;
 use crate::queues::{Phase, QueueState, Settler};
 use crate::tasks::request_marks::deletion_if_marked;
 
@@ -385,6 +386,7 @@ impl<'a> BulkUnit<'a> {
                 let letter = message.dead_letter.as_ref();
                 put.due = letter.and_then(|it| it.due_after(shared.now()));
                 put.key = pending_key(message).cloned();
+                mark_redriven(&mut put.header);
                 Some(put)
             } else {
                 let mut put = shared.declared_replacement(&route.queue, message)?;

@@ -20,7 +20,7 @@ use crate::contract::idempotency::scope_to_original;
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::reply::{NO_REQUEST, is_reply_queue, request_of};
 use crate::queues::declared::RedriveRoom;
-use crate::queues::redriven::RESENT_FROM;
+use crate::queues::redriven::{REPORT_EXPIRY, RESENT_FROM};
 use crate::tasks::request_marks::deletion_if_marked;
 
 /// The edits to apply when a message is resent.
@@ -71,7 +71,7 @@ fn edited(mut original: Header, mut options: PutOptions, unset: &[String]) -> Pu
     let amqp = original.amqp.map(|it| resent(&it, &options, unset));
     let mut properties = original.properties;
     properties.retain(|(name, _)| {
-        ![RESENT_FROM, IMPORTED_FROM].contains(&name.as_str())
+        ![RESENT_FROM, IMPORTED_FROM, REPORT_EXPIRY].contains(&name.as_str())
             && !unset.contains(name)
             && options.properties.iter().all(|(given, _)| given != name)
     });

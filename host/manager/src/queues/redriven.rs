@@ -1,8 +1,9 @@
 //! Recognizes the messages that an operator has redriven or resent, so that their expiry raises an
 //! alarm.
 //!
-//! A redriven message carries no mark. Each queue therefore has one range of sequence numbers that
-//! covers its redriven messages. The range may also cover messages that were put between them.
+//! A local redrive cannot change a message's header. Each queue therefore has one range of sequence
+//! numbers that covers its redriven messages. The range may also cover messages that were put
+//! between them. A copy that leaves the range, such as one for another manager, gets a property.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +13,13 @@ use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::contract::put::{MAX_PROPERTIES, MAX_PROPERTY_BYTES};
+
 /// The property of a resent copy that holds the id of the original message.
 pub(crate) const RESENT_FROM: &str = "oncue-resent-from";
+
+/// The property of a message that was, or may have been, redriven under another id.
+pub(crate) const REPORT_EXPIRY: &str = "oncue-report-expiry";
 
 /// The maximum number of queues that have a range. The range that expires first makes room.
 const MAX_QUEUES: usize = 1_000;
@@ -33,6 +39,27 @@ pub(crate) struct RedrivenRange {
 impl RedrivenRange {
     fn is_live(&self, now: Timestamp) -> bool {
         now.since(self.until) < KEPT_FOR
+    }
+}
+
+fn is_marked(header: &Header) -> bool {
+    let mut names = header.properties.iter().map(|(name, _)| name);
+    names.any(|name| name == RESENT_FROM || name == REPORT_EXPIRY)
+}
+
+/// Marks the copy of a redriven message, so that any queue manager reports its expiry. Does nothing
+/// if the copy cannot expire.
+pub(crate) fn mark_redriven(copy: &mut Header) {
+    if copy.expires.is_none_or(Timestamp::is_never) || is_marked(copy) {
+        return;
+    }
+    let mark = (REPORT_EXPIRY.to_owned(), "true".to_owned());
+    let all = copy.properties.iter().chain([&mark]);
+    let bytes: usize = all.map(|(name, value)| name.len() + value.len()).sum();
+    // A receiver would dead-letter a message that exceeds the limits.
+    if copy.properties.len() < MAX_PROPERTIES && bytes <= MAX_PROPERTY_BYTES {
+        // The last properties may be a channel's envelope.
+        copy.properties.insert(0, mark);
     }
 }
 
@@ -68,7 +95,7 @@ impl Redriven {
     pub(crate) fn covers(&self, queue: &QueueName, header: &Header) -> bool {
         let range = self.0.lock().get(queue).copied();
         range.is_some_and(|it| (it.first..=it.last).contains(&header.id.sequence))
-            || header.properties.iter().any(|it| it.0 == RESENT_FROM)
+            || is_marked(header)
     }
 
     /// Removes the outdated ranges and returns the others.

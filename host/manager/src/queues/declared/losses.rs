@@ -125,9 +125,10 @@ impl Loss {
             Self::Unsaved => "check the store and its free space",
             Self::Redriven => "stop the publishers before a redrive",
             Self::RedrivenExpired => {
-                "find the ids in the host's log, and put the messages again if they are still \
-                 needed. A redrive keeps a dead letter's expiry time. To give a dead letter a new \
-                 one, use \"oncue message resend\" with --expiry"
+                "find the ids in the host's log, which lists only the first 20 per queue and \
+                 minute. Put the messages again if they are still needed. A redrive keeps a dead \
+                 letter's expiry time. To give a dead letter a new one, use \
+                 \"oncue message resend\" with --expiry"
             }
         }
     }

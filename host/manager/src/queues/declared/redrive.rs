@@ -9,6 +9,7 @@ use oncue_core::unit_of_work::Put;
 
 use super::admission::stored_priority;
 use crate::contract::error::ApiError;
+use crate::queues::redriven::mark_redriven;
 use crate::queues::{ManagerState, QueueState};
 
 /// Tracks how much room remains on `drop-head` queues during one redrive.
@@ -166,6 +167,9 @@ impl ManagerState {
         let mut put = self.replacement(message, queue.name.clone())?;
         put.header.expires = self.inherited_expiry(&queue.name, header);
         self.apply_lifetime(queue, now, &mut put);
+        if self.failing.redriven.covers(&queue.name, header) {
+            mark_redriven(&mut put.header);
+        }
         Ok(Some(put))
     }
 }

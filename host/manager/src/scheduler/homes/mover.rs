@@ -22,6 +22,7 @@ use crate::contract::home::{
     Cargo, HomeAnswer, HomeOrder, HomeRequest, MoveStep, Moved, PART_KEYS, Shipped,
 };
 use crate::contract::transfer::{Carried, CarriedKey, TransferAnswer};
+use crate::queues::redriven::mark_redriven;
 use crate::queues::{ManagerState, Phase};
 use crate::tasks::channel::Sender;
 use crate::tasks::request_marks::is_marked;
@@ -235,6 +236,10 @@ impl Mover {
             MessageState::Waiting(wait, until) => (Some(wait), Some(until)),
             _ => (None, None),
         };
+        let redriven = &self.shared.failing.redriven;
+        if redriven.covers(&self.queue, &message.header) {
+            mark_redriven(&mut message.header);
+        }
         envelope::keep_correlation(&mut message.header);
         self.shared.qualify_reply_address(&mut message.header);
         let envelope = Envelope {

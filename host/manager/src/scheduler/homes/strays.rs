@@ -14,6 +14,7 @@ use oncue_store::MessageState;
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::queues::pending::settlement;
+use crate::queues::redriven::mark_redriven;
 use crate::scheduler::context::Context;
 
 /// Forwards a batch of messages that are still stored locally although another manager now owns
@@ -48,6 +49,9 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
             }
             if let MessageState::Waiting(_, until) = found.state {
                 put.due = Some(until);
+            }
+            if shared.failing.redriven.covers(queue, &found.message.header) {
+                mark_redriven(&mut put.header);
             }
             put.dead_letter = found.message.dead_letter;
             route.address(&mut put);

@@ -52,6 +52,34 @@ fn a_group_is_redriven_to_a_queue_that_has_moved_only_by_id() {
 }
 
 #[test]
+fn a_redriven_message_that_expires_at_another_manager_raises_an_alarm() {
+    for moves_first in [true, false] {
+        let mut net = Net::new();
+        for site in [A, B] {
+            net.at[site].plugin("p", &[], &[("q", &[("default-expiry", "1h")])]);
+        }
+        net.at[A].put("q", "m");
+        net.at[A].run(|_| reject());
+        let (handle, filter) = (net.at[A].handle.clone(), DeadLetterFilter::default());
+        net.at[A].define("q", &[("trigger", "none")]);
+        net.at[B].define("q", &[("trigger", "none")]);
+        for moves in [moves_first, !moves_first] {
+            if moves {
+                net.order(A, to(B)).unwrap();
+            } else {
+                let result = net.at[A].ask(handle.dead_letters().redrive(&name(DEAD), &filter));
+                assert_eq!(result.unwrap().done, 1);
+            }
+            net.finish();
+        }
+        assert_eq!(net.at[B].bodies("q"), ["m"]);
+        assert!(net.at[B].alarm("messages-dropped").is_none());
+        net.at[B].advance(3_600_000);
+        net.until(|net| net.at[B].alarm("messages-dropped").is_some());
+    }
+}
+
+#[test]
 fn a_group_is_redriven_from_a_remote_backout_queue_only_by_id() {
     let mut net = Net::new();
     net.at[B].plugin("p", &[], &[("in", &[("backout-queue", "q")])]);
