@@ -21,7 +21,7 @@ mod service;
 mod watch;
 
 pub use list::Alarm;
-use service::{is_below_depth, is_channel_off, is_gathering};
+use service::{is_channel_off, is_gathering};
 pub use watch::Watch;
 
 /// How long an error may prevent tasks from starting before an alarm is raised, in milliseconds.

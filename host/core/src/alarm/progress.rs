@@ -4,7 +4,7 @@
 //! completed, so they also cover causes that have no alarm of their own. A message that expires or
 //! becomes a dead letter is not a success.
 
-use super::{Alarm, Change, ERROR_GRACE, coarse, is_below_depth, is_channel_off, is_gathering};
+use super::{Alarm, Change, ERROR_GRACE, coarse, is_channel_off, is_gathering};
 use crate::definition::{TriggerType, Usage};
 use crate::names::QueueName;
 use crate::quantity::number_of;
@@ -96,10 +96,9 @@ impl MissedMessage {
         let is_deserted = !has_handler(facts)
             && facts.waiting_inputs == 0
             && facts.last_input_closed.is_none_or(is_long_ago);
-        // Expiry takes a blocked queue below its trigger depth, but does not end the outage.
-        let has_trigger = facts.attributes.trigger != TriggerType::None;
-        let was_held = self.was_blocked && (has_handler(facts) || has_trigger);
-        (was_held || expects_service(facts, seen.has_consumers) || awaits_consumers(facts))
+        // A queue that has a trigger is blocked until it gets a process.
+        let was_held = self.was_blocked && facts.attributes.trigger != TriggerType::None;
+        (was_held || has_handler(facts) || seen.has_consumers || awaits_consumers(facts))
             && (seen.is_blocked || (!self.was_blocked && (is_recent || is_deserted)))
     }
 }
@@ -122,6 +121,9 @@ pub struct Stall {
     /// The latest message that expired unprocessed. It is remembered so that a stalled queue does
     /// not look healthy once all its messages have expired.
     pub missed: Option<MissedMessage>,
+    /// The time of the first expiry since the last success, if the queue [`keeps_expiring`]. The
+    /// next check counts the stall from this time.
+    pub expiring_since: Option<Millis>,
     /// The failures since the last success. The caller must keep the streak when it drops an
     /// [empty](Self::is_empty) stall, and restore it at the next failure.
     pub streak: Option<Streak>,
@@ -177,7 +179,9 @@ impl Stall {
         let is_due = (has_missed && (has_handler(&seen.facts) || seen.has_consumers))
             || has_pending_work(seen, is_raised);
         let is_pending = has_missed || is_due;
-        self.pending_since = is_pending.then(|| was.pending_since.unwrap_or(ran));
+        let expiring_since = self.expiring_since.take().filter(|_| has_missed);
+        let since = was.pending_since.into_iter().chain(expiring_since).min();
+        self.pending_since = is_pending.then(|| since.unwrap_or(ran));
         let failing = self.failing(seen, ran);
         self.is_failing = failing.is_some();
         let stalled = if is_due {
@@ -325,15 +329,25 @@ fn has_handler(facts: &Facts<'_>) -> bool {
         || (attributes.process.is_some() && attributes.trigger != TriggerType::None)
 }
 
-/// Returns whether a handler or consumer should take the queue's messages before they expire.
+/// Returns whether the queue's messages are meant to start tasks of a process.
+#[must_use]
+pub fn triggers_process(facts: &Facts<'_>) -> bool {
+    has_handler(facts) && facts.attributes.usage != Usage::Transmission
+}
+
+/// Returns whether a queue that [`triggers_process`] has been losing messages to expiry for long
+/// enough to raise an alarm. `span` is the time from the first to the latest expiry since the last
+/// success.
 ///
-/// This is false if the queue has neither. It is also false if a depth trigger is waiting for more
-/// messages with no time limit (`trigger-max-wait`).
-fn expects_service(facts: &Facts<'_>, has_consumers: bool) -> bool {
-    match has_handler(facts) {
-        true => !is_below_depth(facts) || facts.attributes.trigger_max_wait.is_some(),
-        false => has_consumers,
-    }
+/// Unlike [`is_missed`], this deliberately ignores why the messages waited, so that no trigger
+/// condition or hold can hide a continuing loss.
+#[must_use]
+pub fn keeps_expiring(facts: &Facts<'_>, span: Millis) -> bool {
+    let (oldest, interval) = (
+        facts.attributes.alarm_oldest,
+        facts.attributes.service_interval,
+    );
+    oldest.is_some_and(|limit| span >= limit) || (interval > 0 && span >= interval)
 }
 
 /// Returns whether the queue expects external consumers, even if none has connected yet.

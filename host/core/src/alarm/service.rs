@@ -36,7 +36,7 @@ pub(super) fn is_gathering(facts: &Facts<'_>, time: Timestamp) -> bool {
 }
 
 /// Returns whether a depth trigger is on and the queue has not reached its trigger depth.
-pub(super) fn is_below_depth(facts: &Facts<'_>) -> bool {
+fn is_below_depth(facts: &Facts<'_>) -> bool {
     facts.attributes.trigger == TriggerType::Depth
         && facts.control == Control::On
         && facts.counted() < facts.attributes.trigger_depth

@@ -1,7 +1,8 @@
-//! Reports the expiry of messages that a failure or the host held back, or that an operator
-//! redrove. Other expiries are routine, and are only counted in the metrics.
+//! Reports the expiry of messages that a failure or the host held back, that an operator redrove,
+//! or that no task was started for. Other expiries are routine, and are only counted in the
+//! metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
@@ -26,11 +27,24 @@ struct Expiries {
     ids: Vec<MessageId>,
 }
 
-/// Collects expiries, and logs them at most once per [`INTERVAL`].
+impl Expiries {
+    fn write(self, queue: &QueueName) {
+        let Self { count, ids } = self;
+        if count > 0 {
+            tracing::warn!(%queue, count, ?ids, "deleted messages that expired after a redrive, a \
+                 resend, a failed attempt or a deferral, or while their queue was held or was not \
+                 being processed");
+        }
+    }
+}
+
+/// Logs a queue's first expiries immediately, and later ones at most once per [`INTERVAL`]. A queue
+/// is forgotten after an interval without expiries.
 #[derive(Default)]
 pub(super) struct ExpiryLog {
     pending: BTreeMap<QueueName, Expiries>,
-    next: Option<Timestamp>,
+    /// The earliest time of the next line for each queue in `pending`, in ascending order.
+    schedule: VecDeque<(Timestamp, QueueName)>,
 }
 
 impl ExpiryLog {
@@ -47,7 +61,8 @@ impl ExpiryLog {
             let losses = &shared.declared.losses;
             losses.note(queue, Loss::RedrivenExpired, shared.now());
         }
-        let is_held = |entry: &QueueEntry| is_stuck(entry) || is_blocked(cx, entry);
+        let is_held =
+            |entry: &QueueEntry| is_stuck(entry) || is_blocked(cx, entry) || is_unattended(entry);
         if was_redriven
             || attempts.backout_count > 0
             || attempts.interrupted_count > 0
@@ -59,6 +74,9 @@ impl ExpiryLog {
     }
 
     fn add(&mut self, queue: &QueueName, id: MessageId) {
+        if !self.pending.contains_key(queue) {
+            self.schedule.push_front((Timestamp(0), queue.clone()));
+        }
         let expiries = self.pending.entry(queue.clone()).or_default();
         expiries.count += 1;
         if expiries.ids.len() < MAX_IDS {
@@ -66,27 +84,39 @@ impl ExpiryLog {
         }
     }
 
-    /// Logs the collected expiries, unless others were logged within the last [`INTERVAL`].
+    /// Logs the collected expiries of each queue that had no line within the last [`INTERVAL`].
     #[inline]
     pub(super) fn write_if_due(&mut self, now: Timestamp) {
-        if !self.pending.is_empty() && self.next.is_none_or(|next| now >= next) {
-            self.next = Some(now.after(INTERVAL));
-            self.write();
+        while self.schedule.front().is_some_and(|(due, _)| *due <= now) {
+            self.write_next(now);
         }
     }
 
     #[cold]
-    fn write(&mut self) {
-        for (queue, Expiries { count, ids }) in std::mem::take(&mut self.pending) {
-            tracing::warn!(%queue, count, ?ids, "deleted messages that expired after a redrive, a \
-                 resend, a failed attempt or a deferral, or while their queue was held");
+    fn write_next(&mut self, now: Timestamp) {
+        if let Some((_, queue)) = self.schedule.pop_front()
+            && let Some(expiries) = self.pending.remove(&queue)
+            && expiries.count > 0
+        {
+            expiries.write(&queue);
+            self.pending.insert(queue.clone(), Expiries::default());
+            self.schedule.push_back((now.after(INTERVAL), queue));
         }
     }
 }
 
+/// Returns whether the queue has a process, and either runs no task or has no alarm that would
+/// report a stuck task.
+fn is_unattended(entry: &QueueEntry) -> bool {
+    entry.attributes.process.is_some()
+        && (entry.gate.running() == 0 || entry.attributes.alarm_oldest.is_none())
+}
+
 impl Drop for ExpiryLog {
     fn drop(&mut self) {
-        self.write();
+        for (queue, expiries) in std::mem::take(&mut self.pending) {
+            expiries.write(&queue);
+        }
     }
 }
 
@@ -101,7 +131,7 @@ mod tests {
         let mut log = ExpiryLog::default();
         log.add(&queue, id);
         log.write_if_due(Timestamp(0));
-        assert!(log.pending.is_empty());
+        assert_eq!(log.pending[&queue].count, 0);
         for time in 0..100 {
             log.add(&queue, id);
             log.write_if_due(Timestamp(time));
@@ -109,6 +139,19 @@ mod tests {
         let pending = &log.pending[&queue];
         assert_eq!((pending.count, pending.ids.len()), (100, MAX_IDS));
         log.write_if_due(Timestamp(INTERVAL));
-        assert!(log.pending.is_empty());
+        assert_eq!(log.pending[&queue].count, 0);
+        log.write_if_due(Timestamp(2 * INTERVAL));
+        assert!(log.pending.is_empty() && log.schedule.is_empty());
+    }
+
+    #[test]
+    fn the_first_line_of_a_queue_does_not_wait_for_another_queue() {
+        let id: MessageId = "0".repeat(24).parse().expect("an id");
+        let mut log = ExpiryLog::default();
+        for (time, name) in [(0, "a"), (1, "b")] {
+            log.add(&name.parse().expect("a name"), id);
+            log.write_if_due(Timestamp(time));
+            assert!(log.pending.values().all(|it| it.count == 0), "{name}");
+        }
     }
 }

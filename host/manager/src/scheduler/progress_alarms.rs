@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::alarm::Alarm;
 use oncue_core::alarm::progress::{
-    MissedMessage, Observation, Stall, Streak, is_missed, is_stopped,
+    MissedMessage, Observation, Stall, Streak, is_missed, is_stopped, keeps_expiring,
+    triggers_process,
 };
 use oncue_core::definition::Usage;
 use oncue_core::names::QueueName;
@@ -26,6 +27,9 @@ pub(crate) struct Stalls {
     /// The streaks of failures of the queues that have no entry in `by_queue`. They are kept apart
     /// so that the periodic check does not visit these queues.
     streaks: BTreeMap<QueueName, Streak>,
+    /// The monotonic time of the first expiry since the last success, for queues that trigger a
+    /// process. The periodic check does not visit a queue for this entry alone.
+    first_expiries: BTreeMap<QueueName, Millis>,
     /// The queues on which a message has expired while being retried. Each entry is cleared when
     /// that queue's alarms are next checked.
     newly_expired: BTreeSet<QueueName>,
@@ -134,14 +138,26 @@ impl Stalls {
 
     /// Records that a message on `queue` expired before a handler or consumer processed it.
     ///
-    /// Messages that were meant to wait, as on a delay queue, are ignored. A message that its
-    /// handler deferred does count.
+    /// Messages that were meant to wait, as on a delay queue, are ignored, unless the queue
+    /// triggers a process and [`keeps_expiring`]. A message that its handler deferred does count.
     pub(super) fn message_expired(&mut self, cx: &Context, queue: &QueueName, was_deferred: bool) {
         let now = cx.shared.now();
         let is_awaited = |entry: &QueueEntry| has_consumers(cx, entry) || lacks_process(cx, entry);
-        if let Some(entry) = cx.catalog.queues.get(queue)
-            && !is_delay_queue(cx, entry)
-            && (was_deferred || is_missed(&cx.catalog.facts(entry), is_awaited(entry), now))
+        let Some(entry) = cx.catalog.queues.get(queue) else {
+            return;
+        };
+        let facts = cx.catalog.facts(entry);
+        let expiring_since = triggers_process(&facts)
+            .then(|| *self.first_expiries.entry(queue.clone()).or_insert(cx.ran))
+            .filter(|first| keeps_expiring(&facts, cx.ran.saturating_sub(*first)));
+        if expiring_since.is_some() {
+            let stall = self.by_queue.entry(queue.clone()).or_default();
+            stall.expiring_since = expiring_since;
+        }
+        if !is_delay_queue(cx, entry)
+            && (was_deferred
+                || expiring_since.is_some()
+                || is_missed(&facts, is_awaited(entry), now))
         {
             // A channel reports no successes, so its outage lasts only while it cannot send.
             let was_blocked =
@@ -194,6 +210,7 @@ impl Stalls {
     /// a message successfully or is deleted.
     pub(super) fn end(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
         self.streaks.remove(queue);
+        self.first_expiries.remove(queue);
         if let Some(stall) = self.by_queue.remove(queue) {
             self.newly_expired.remove(queue);
             cx.losses.forget_expiries(queue);

@@ -7,6 +7,7 @@ use oncue_manager::contract::port::PutOptions;
 use super::consumers::{consume, get};
 use super::handlers::defer_all;
 use super::{STEP, STEPS, check_outage, pass, served};
+use crate::logged::logged;
 use crate::rig::Rig;
 
 const EXPIRES: (&str, &str) = ("default-expiry", "2s");
@@ -22,6 +23,11 @@ fn put_and_expire(rig: &mut Rig) {
 fn put_and_consume(rig: &mut Rig) {
     rig.put("q", "m");
     consume(rig);
+}
+
+fn alarms_raised(rig: &Rig) -> u64 {
+    let counts = rig.handle.alarms().counts();
+    counts.iter().map(|count| count.raised).sum()
 }
 
 fn deserted() -> Rig {
@@ -83,15 +89,48 @@ fn a_missing_process_stays_reported_while_the_queue_is_empty() {
 }
 
 #[test]
-fn messages_that_are_meant_to_wait_or_to_expire_raise_no_alarm() {
-    let mut unread = Rig::new();
-    unread.define("q", &[NO_TRIGGER, EXPIRES]);
-    let low_priority = served(&[EXPIRES, ("trigger-priority", "5")]);
-    let gathering = served(&[EXPIRES, ("trigger", "depth")]);
-    for mut rig in [unread, low_priority, gathering] {
-        pass(&mut rig, STEPS, &mut put_and_expire);
-        let counts = rig.handle.alarms().counts();
-        assert_eq!(counts.iter().map(|count| count.raised).sum::<u64>(), 0);
+fn messages_that_are_meant_to_expire_raise_no_alarm() {
+    let mut rig = Rig::new();
+    rig.define("q", &[NO_TRIGGER, EXPIRES]);
+    pass(&mut rig, STEPS, &mut put_and_expire);
+    assert_eq!(alarms_raised(&rig), 0);
+}
+
+#[test]
+fn messages_that_keep_expiring_below_the_trigger_priority_raise_an_alarm() {
+    let mut rig = served(&[EXPIRES, ("trigger-priority", "5")]);
+    check_outage(&mut rig, ("no-progress", "q"), put_and_expire, |rig| {
+        rig.define("q", &[("trigger-priority", "0")]);
+        rig.put("q", "m");
+        drop(rig.run_all());
+    });
+}
+
+#[test]
+fn messages_that_keep_expiring_below_the_trigger_depth_raise_an_alarm() {
+    for wait in ["1m", "never"] {
+        let mut rig = served(&[EXPIRES, ("trigger", "depth"), ("trigger-max-wait", wait)]);
+        let fix = |rig: &mut Rig| rig.advance(3_600_000);
+        check_outage(&mut rig, ("no-progress", "q"), put_and_expire, fix);
+    }
+}
+
+#[test]
+fn messages_that_keep_expiring_below_the_trigger_depth_miss_the_service_interval() {
+    let mut rig = served(&[EXPIRES, ("trigger", "depth"), ("service-interval", "30s")]);
+    let fix = |rig: &mut Rig| rig.advance(3_600_000);
+    check_outage(&mut rig, ("service-interval", "q"), put_and_expire, fix);
+}
+
+#[test]
+fn expiries_are_logged_if_an_operator_has_turned_off_the_alarm_or_the_trigger() {
+    for (name, value) in [("alarm-oldest", "never"), NO_TRIGGER] {
+        let lines = logged("deleted messages that expired", || {
+            let mut rig = served(&[EXPIRES, ("trigger-priority", "5"), (name, value)]);
+            pass(&mut rig, STEPS, &mut put_and_expire);
+            assert_eq!(alarms_raised(&rig), 0);
+        });
+        assert!(!lines.is_empty(), "{name}");
     }
 }
 
@@ -150,11 +189,11 @@ fn messages_that_expire_after_their_max_wait_raise_an_alarm() {
 }
 
 #[test]
-fn messages_that_expire_before_their_max_wait_raise_no_alarm() {
+fn one_message_that_expires_before_its_max_wait_raises_no_alarm() {
     let mut rig = served(&[EXPIRES, ("trigger", "depth"), ("trigger-max-wait", "1m")]);
-    pass(&mut rig, STEPS, &mut put_and_expire);
-    let counts = rig.handle.alarms().counts();
-    assert_eq!(counts.iter().map(|count| count.raised).sum::<u64>(), 0);
+    put_and_expire(&mut rig);
+    pass(&mut rig, 2 * STEPS, &mut |_| {});
+    assert_eq!(alarms_raised(&rig), 0);
 }
 
 #[test]
