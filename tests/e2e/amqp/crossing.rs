@@ -66,7 +66,8 @@ fn a_plugin_keeps_an_auto_delete_queue(client: &mut Client, host: &Host) {
     let tag = client.consume("auto", "", [true, false]).unwrap();
     done(host, &["queue", "alter", "auto", "--process", "http-echo"]);
     client.cancel(&tag);
-    assert_eq!(client.declare("auto", Kind::Passive).unwrap().consumers, 0);
+    // The plugin is the queue's remaining consumer.
+    assert_eq!(client.declare("auto", Kind::Passive).unwrap().consumers, 1);
 }
 
 fn an_exported_dead_letter_comes_back(client: &mut Client, host: &Host) {
