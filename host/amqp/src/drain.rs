@@ -1,28 +1,42 @@
-//! Gives a slow `no-ack` consumer time to read its last deliveries when a host stops.
+//! Gives a slow `no-ack` consumer time to read its last deliveries when the host closes its
+//! connection, and logs a warning if the client may have missed any.
 //!
 //! Those messages have already left their queues. If the socket closed first, the client's next
 //! heartbeat would cause a TCP reset, which discards the deliveries that are still in transit.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_access::throttle::Throttle;
 use tokio::sync::watch;
 
 use crate::socket::{CLOSE_TIME, Socket};
 
-/// A guard that delays the server's shutdown while one connection closes.
+const WARNING: &str = "an AMQP connection ended before its client confirmed the close, so its \
+    last no-ack deliveries may be lost; use manual acknowledgements";
+
+/// A guard for the end of a connection that has had `no-ack` deliveries. It delays the server's
+/// shutdown while the connection closes.
 pub(crate) struct Drain {
     address: SocketAddr,
     time: Duration,
+    warnings: Arc<Throttle>,
     _counted: watch::Receiver<()>,
 }
 
 impl Drain {
     /// Creates a guard that counts as a receiver of `drains`, and waits for at most `time`.
-    pub(crate) fn new(drains: &watch::Sender<()>, address: SocketAddr, time: Duration) -> Self {
+    pub(crate) fn new(
+        drains: &watch::Sender<()>,
+        warnings: Arc<Throttle>,
+        address: SocketAddr,
+        time: Duration,
+    ) -> Self {
         Self {
             address,
             time: time.max(CLOSE_TIME),
+            warnings,
             _counted: drains.subscribe(),
         }
     }
@@ -30,11 +44,16 @@ impl Drain {
     /// Closes the socket, and logs a warning if the client may not have read all deliveries.
     pub(crate) async fn close(self, socket: Socket) {
         if !socket.close_within(self.time).await {
-            tracing::warn!(
-                address = %self.address,
-                "an AMQP client did not confirm that its connection closed, so its last no-ack \
-                 deliveries may be lost; use manual acknowledgements, or raise shutdown-deadline"
-            );
+            self.warn("the client disconnected, or did not answer in half of shutdown-deadline");
+        }
+    }
+
+    /// Logs that deliveries may be lost. Warnings beyond the rate limit are logged at debug level.
+    pub(crate) fn warn(&self, reason: &str) {
+        if self.warnings.is_due() {
+            tracing::warn!(address = %self.address, reason, "{WARNING}");
+        } else {
+            tracing::debug!(address = %self.address, reason, "{WARNING}");
         }
     }
 }
@@ -46,7 +65,7 @@ mod tests {
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
-    use super::{Drain, Duration, Socket, watch};
+    use super::{Arc, Drain, Duration, Socket, watch};
     use crate::codec::Method;
     use crate::protocol::connection_frame;
 
@@ -63,7 +82,7 @@ mod tests {
     #[tokio::test]
     async fn a_shutdown_is_delayed_until_the_client_answers_the_close() {
         let (drains, (socket, mut client)) = (watch::Sender::new(()), backed_up());
-        let drain = Drain::new(&drains, ([127, 0, 0, 1], 1).into(), LONG);
+        let drain = Drain::new(&drains, Arc::default(), ([127, 0, 0, 1], 1).into(), LONG);
         let mut closing = pin!(drain.close(socket));
         let polled = closing
             .as_mut()

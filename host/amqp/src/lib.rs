@@ -9,7 +9,7 @@
 //! | [`protocol`] | the rules of a connection, without I/O |
 //! | `server`, `socket` | the listener and its limits; a buffered stream |
 //! | `connection` | drives a connection: login, heartbeats, back pressure, closing |
-//! | `drain` | lets a slow `no-ack` consumer read its last deliveries when a host stops |
+//! | `drain` | lets a slow `no-ack` consumer read its last deliveries, or warns of their loss |
 //! | `relay` | passes a connection from a follower to the store's owner |
 //! | [`link`] | the interface between a connection and its channels |
 //! | [`channel`] | what each method of an open channel does |

@@ -148,8 +148,7 @@ pub(crate) async fn run(
     // The server would count this future as another open connection.
     drop(stopping);
     let has_no_ack = from_client.consumers.no_ack && from_owner.consumers.delivered;
-    let is_host_ending = matches!(ending, Ending::OwnerLost | Ending::Stopping);
-    let guard = (has_no_ack && is_host_ending && !from_client.close).then(|| server.drain(address));
+    let guard = (has_no_ack && !from_client.close).then(|| server.drain(address));
     finish(ending, (client, from_client), (owner, from_owner), guard).await;
 }
 
@@ -173,22 +172,33 @@ async fn finish(
     guard: Option<Drain>,
 ) {
     let close = |detail| close_frame(&Exception::new(ReplyCode::ConnectionForced, detail));
+    let warn = |reason: &str| {
+        if let Some(guard) = &guard {
+            guard.warn(reason);
+        }
+    };
     match ending {
         Ending::ClientLost => {
+            warn("the connection was lost");
             if !from_client.close && !from_client.malformed {
                 owner.send(report_frame(CLIENT_LOST, "the client disconnected"));
             }
             owner.hang_up().await;
         }
         // Without a report, the owner blames this follower instead of the client.
-        Ending::Suspended => owner.hang_up().await,
+        Ending::Suspended => {
+            warn("the connection was lost");
+            owner.hang_up().await;
+        }
         Ending::OwnerLost | Ending::Stopping if from_owner.close => match guard {
             Some(guard) => guard.close(client).await,
             None => client.hang_up().await,
         },
         Ending::OwnerLost => {
             owner.discard_output();
-            drain(&mut owner, &from_owner, &mut client).await;
+            if !drain(&mut owner, &from_owner, &mut client).await {
+                warn("the connection to the host that owns the store was lost");
+            }
             drop(owner);
             client.send(close(
                 "the host that owns the store has changed or is unreachable; connect again",
@@ -198,7 +208,9 @@ async fn finish(
         Ending::Stopping => {
             // An orderly close keeps the owner from blaming the client's unacknowledged messages.
             owner.send(report_frame(FOLLOWER_STOPPING, "the follower is stopping"));
-            drain(&mut owner, &from_owner, &mut client).await;
+            if !drain(&mut owner, &from_owner, &mut client).await {
+                warn("the last frames from the host that owns the store did not arrive in time");
+            }
             client.send(close("the host is stopping; connect again"));
             tokio::join!(owner.close(), flush_and_close(client, guard));
         }
@@ -209,13 +221,14 @@ async fn finish(
 /// connection closes. `from_owner` is the protocol state of the upstream side.
 ///
 /// Stops at `connection.close` or `connection.close-ok`, and leaves that frame in `owner.input`.
-async fn drain(owner: &mut Socket, from_owner: &Seen, client: &mut Socket) {
+/// Returns whether that frame arrived, which means that no delivery was left behind.
+async fn drain(owner: &mut Socket, from_owner: &Seen, client: &mut Socket) -> bool {
     // Dropping the frames could lose messages, because `no-ack` deliveries have already been
     // removed from their queues.
     // The frames are buffered without back pressure, because the upstream host would not wait for a
     // slow client.
     if !from_owner.open_ok || from_owner.malformed {
-        return;
+        return false;
     }
     let (deadline, mut total) = (Instant::now() + DRAIN_TIME, 0);
     while total < DRAIN_BYTES {
@@ -225,7 +238,7 @@ async fn drain(owner: &mut Socket, from_owner: &Seen, client: &mut Socket) {
                     connection_method(&frame),
                     Some(Method::ConnectionClose(_) | Method::ConnectionCloseOk)
                 ) {
-                    return;
+                    return true;
                 }
                 let size = frame.size();
                 client.send(owner.input.split_to(size));
@@ -233,12 +246,13 @@ async fn drain(owner: &mut Socket, from_owner: &Seen, client: &mut Socket) {
             }
             Ok(None) => {
                 let Ok(Ok(_)) = timeout_at(deadline, owner.transfer(true)).await else {
-                    return;
+                    return false;
                 };
             }
-            Err(_) => return,
+            Err(_) => return false,
         }
     }
+    false
 }
 
 /// Writes the remaining output to the client of a relayed connection, and closes the socket.
@@ -313,9 +327,13 @@ impl Seen {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncWriteExt as _, duplex};
+    use std::sync::Arc;
 
-    use super::{Ending, FRAME_MAX, Frame, Method, Seen, Socket};
+    use oncue_access::throttle::Throttle;
+    use tokio::io::{AsyncWriteExt as _, duplex};
+    use tokio::sync::watch;
+
+    use super::{Drain, Duration, Ending, FRAME_MAX, Frame, Method, Seen, Socket};
     use super::{connection_frame, connection_method, finish, report_frame};
 
     #[test]
@@ -327,6 +345,36 @@ mod tests {
             let mut seen = Seen::default();
             seen.take_frames(&mut frame.as_slice().into(), FRAME_MAX);
             assert_eq!(seen.consumers.no_ack, no_ack);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_broken_relay_warns_of_lost_deliveries() {
+        for (ending, is_owner_closing, is_warned) in [
+            (Ending::ClientLost, false, true),
+            (Ending::Suspended, false, true),
+            (Ending::OwnerLost, false, true),
+            (Ending::OwnerLost, true, false),
+        ] {
+            let ((to_client, mut client), (to_owner, mut owner)) = (duplex(4_096), duplex(4_096));
+            let close_ok = connection_frame(&Method::ConnectionCloseOk);
+            client.write_all(&close_ok).await.expect("a write");
+            if is_owner_closing {
+                let close = report_frame(320, "stopping");
+                owner.write_all(&close).await.expect("a write");
+            }
+            drop(owner);
+            let from_owner = Seen {
+                open_ok: true,
+                ..Seen::default()
+            };
+            let (drains, warnings) = (watch::Sender::new(()), Arc::<Throttle>::default());
+            let address = ([127, 0, 0, 1], 1).into();
+            let guard = Drain::new(&drains, Arc::clone(&warnings), address, Duration::ZERO);
+            let to_client = (Socket::new(Box::new(to_client)), Seen::default());
+            let to_owner = (Socket::new(Box::new(to_owner)), from_owner);
+            finish(ending, to_client, to_owner, Some(guard)).await;
+            assert_eq!(warnings.is_due(), !is_warned);
         }
     }
 

@@ -92,6 +92,8 @@ struct Inner {
     /// Has one receiver for each [`Drain`].
     drains: watch::Sender<()>,
     warnings: Throttle,
+    /// Limits the warnings about lost deliveries, which other warnings must not suppress.
+    loss_warnings: Arc<Throttle>,
 }
 
 /// The server-wide limits on connections, channels and memory. Each access token may use only part
@@ -117,15 +119,19 @@ impl Server {
             is_stopping: watch::Sender::new(false),
             drains: watch::Sender::new(()),
             warnings: Throttle::default(),
+            loss_warnings: Arc::default(),
         }))
     }
 
     /// Starts to accept connections, and returns a future that serves them until `shutdown`
     /// resolves. That future then closes every connection with code 320.
     ///
+    /// `shutdown` returns the time left for the shutdown. This limits [`Options::drain_time`], but
+    /// not [`Options::stop_time`].
+    ///
     /// # Errors
     /// Fails if the listener cannot be configured.
-    pub fn listen<S: Future<Output = ()> + Send>(
+    pub fn listen<S: Future<Output = Duration> + Send>(
         self,
         listener: TcpListener,
         router: Router,
@@ -134,21 +140,21 @@ impl Server {
         let mut listener = self.configure(listener)?;
         Ok(async move {
             let mut shutdown = pin!(shutdown);
-            loop {
+            let time_left = loop {
                 let (stream, address) = tokio::select! {
                     accepted = listener.accept() => accepted,
-                    () = &mut shutdown => break,
+                    time_left = &mut shutdown => break time_left,
                 };
                 let (server, router) = (self.clone(), Arc::clone(&router));
                 tokio::spawn(async move { server.accept(stream, address, &router).await });
-            }
+            };
             drop(listener);
-            self.close_connections().await;
+            self.close_connections(time_left).await;
         })
     }
 
     /// Asks all connections to close, and waits for them within the time limits.
-    async fn close_connections(&self) {
+    async fn close_connections(&self, time_left: Duration) {
         let (options, drains) = (&self.0.options, &self.0.drains);
         self.0.is_stopping.send_replace(true);
         let closed = timeout(options.stop_time, self.0.is_stopping.closed());
@@ -161,7 +167,8 @@ impl Server {
                 timeout; the host is stopping without waiting for them"
             );
         }
-        let rest = options.drain_time.saturating_sub(options.stop_time);
+        let drain_time = options.drain_time.min(time_left);
+        let rest = drain_time.saturating_sub(options.stop_time);
         if timeout(rest, drains.closed()).await.is_err() {
             tracing::warn!(
                 connections = drains.receiver_count(),
@@ -266,7 +273,8 @@ impl Server {
 
     /// Returns a guard for closing a connection that has had `no-ack` deliveries.
     pub(crate) fn drain(&self, address: SocketAddr) -> Drain {
-        Drain::new(&self.0.drains, address, self.0.options.drain_time)
+        let warnings = Arc::clone(&self.0.loss_warnings);
+        Drain::new(&self.0.drains, warnings, address, self.0.options.drain_time)
     }
 
     /// Resolves when the server stops.
@@ -299,4 +307,27 @@ async fn read_header(socket: &mut Socket) -> io::Result<bool> {
     let is_amqp = socket.input.starts_with(PROTOCOL_HEADER) || socket.input.starts_with(OLD_HEADER);
     socket.input.advance(PROTOCOL_HEADER.len());
     Ok(is_amqp)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Options, Server, timeout};
+
+    #[tokio::test]
+    async fn the_wait_for_no_ack_consumers_ends_at_the_shutdown_deadline() {
+        let server = Server::new(Options {
+            virtual_host: "/".to_owned(),
+            max_connections: 10,
+            max_connections_per_address: None,
+            max_message_size: 1_024,
+            memory: 1 << 20,
+            stop_time: Duration::ZERO,
+            drain_time: Duration::from_secs(3_600),
+            tls: None,
+        });
+        let _connection = server.0.is_stopping.subscribe();
+        let _drain = server.drain(([127, 0, 0, 1], 1).into());
+        let closed = server.close_connections(Duration::ZERO);
+        assert!(timeout(Duration::from_secs(60), closed).await.is_ok());
+    }
 }

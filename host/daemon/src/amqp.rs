@@ -33,7 +33,7 @@ pub(crate) struct Bound {
 
 /// An AMQP listener that is serving.
 pub(crate) struct Running {
-    stop: oneshot::Sender<()>,
+    stop: oneshot::Sender<Duration>,
     task: JoinHandle<()>,
 }
 
@@ -60,7 +60,7 @@ impl Bound {
             max_connections_per_address: config.number("connections-per-address").map(size),
             max_message_size: limit,
             memory: limit.saturating_mul(crate::listener::BODIES_AT_ONCE as usize),
-            stop_time: MAX_STOP_TIME.min(config.duration("shutdown-deadline") / 2),
+            stop_time: stop_time(config),
             drain_time: config.duration("shutdown-deadline") / 2,
             tls: security.tls.clone(),
         };
@@ -117,10 +117,17 @@ impl Bound {
     }
 }
 
-/// Stops the listener if there is one, and waits for its connections to close.
-pub(crate) async fn stop(running: Option<Running>) {
+/// Returns how long connections without `no-ack` deliveries may delay a shutdown.
+pub(crate) fn stop_time(config: &Config) -> Duration {
+    MAX_STOP_TIME.min(config.duration("shutdown-deadline") / 2)
+}
+
+/// Stops the listener if there is one, and waits for its connections to close. Waits for at most
+/// `time_left` or [`stop_time`], whichever is longer.
+pub(crate) async fn stop(running: Option<Running>, time_left: Duration) {
     if let Some(Running { stop, task }) = running {
-        drop(stop);
+        // The send fails only if the task has already ended.
+        let _ = stop.send(time_left);
         // A panic of the task ends the process.
         let _ = task.await;
     }

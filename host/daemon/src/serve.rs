@@ -130,7 +130,17 @@ async fn serve(
     let stop_all = async {
         // The shutdown deadline limits the drain, so the watchdog is no longer needed.
         alive.abort();
-        amqp::stop(amqp).await;
+        let finish_tasks = async {
+            // The connections release their queues first, because a manager that is draining does
+            // not delete temporary queues. After that, only slow `no-ack` consumers remain.
+            tokio::time::sleep(amqp::stop_time(config)).await;
+            handle.finish_tasks().await;
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = amqp::stop(amqp, deadline) => {}
+            () = finish_tasks => {}
+        }
         for_workers::await_results(&handle, deadline.saturating_sub(begun.elapsed())).await;
         drop(stop);
         let ended = match ended {

@@ -11,6 +11,7 @@ mod failover;
 mod frames;
 mod interruptions;
 mod limits;
+mod no_ack;
 mod operating;
 mod publishing;
 mod raw;

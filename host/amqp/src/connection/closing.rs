@@ -124,7 +124,9 @@ impl Connection<'_> {
             drop((registration, memory));
             error
         });
-        let is_stopping = matches!(ending, Ending::HostStopping(_));
+        let is_requested = matches!(ending, Ending::Requested(_));
+        // A follower that stops waits for its client's answer, and logs its own warning.
+        let is_orderly = is_requested && !matches!(end, End::Lost);
         let mut outcome = None;
         let last_frame = match ending {
             Ending::Requested(_) => tokio::select! {
@@ -150,8 +152,9 @@ impl Connection<'_> {
         output.close(last_frame.as_deref().unwrap_or_default());
         output.take(&mut socket.unwritten);
         client.is_gone.send_replace(true);
+        let is_broken = !is_orderly && (is_requested || last_frame.is_none());
         match last_frame {
-            Some(_) if is_stopping && client.has_no_ack_deliveries.load(Relaxed) => {
+            Some(_) if !is_requested && client.has_no_ack_deliveries.load(Relaxed) => {
                 server.drain(address).close(socket).await;
             }
             Some(_) => socket.close().await,
@@ -161,6 +164,9 @@ impl Connection<'_> {
             Some(outcome) => outcome,
             None => released.await,
         };
+        if is_broken && client.has_no_ack_deliveries.load(Relaxed) {
+            server.drain(address).warn("the connection was lost");
+        }
         // A client without confirms may have lost a message.
         if let Ok(Some(error)) = outcome {
             server.report(address, "had an error while closing", &error);

@@ -34,7 +34,8 @@ fn close(context: &Context, id: u64) -> Result<(), Failure> {
             "connection {id} is closing. Its exclusive queues are deleted with their messages. So \
              are auto-delete queues that lose their last consumer. On other queues, the \
              connection's unacknowledged messages are requeued. A length limit or x-delivery-limit \
-             can still drop or dead-letter them"
+             can still drop or dead-letter them. Deliveries to a no-ack consumer are lost if the \
+             client does not read them in time; the host then logs a warning"
         ),
     )?;
     for warning in doomed {

@@ -14,8 +14,8 @@ mod roles;
 mod store_name;
 
 use std::net::TcpListener;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use oncue_manager::SystemClock;
@@ -66,6 +66,8 @@ struct SharedHost<'a> {
     files: SharedFiles,
     traces: Option<TraceConfig>,
     is_stopping: watch::Sender<bool>,
+    /// When the first termination signal arrived.
+    signalled: OnceLock<Instant>,
 }
 
 /// Runs a host of a shared store until it is stopped. `read_settings` reloads the settings on
@@ -175,6 +177,7 @@ impl<'a> SharedHost<'a> {
             files,
             traces,
             is_stopping: watch::Sender::new(false),
+            signalled: OnceLock::new(),
         };
         Ok((host, follower, (listener, amqp)))
     }
@@ -212,7 +215,9 @@ impl<'a> SharedHost<'a> {
         }));
         let roles = async {
             let ended = self.run_roles(follower, starts_paused).await;
-            amqp::stop(amqp).await;
+            let deadline = self.config.duration("shutdown-deadline");
+            let spent = self.signalled.get().map(Instant::elapsed);
+            amqp::stop(amqp, deadline.saturating_sub(spent.unwrap_or_default())).await;
             drop((stop, leave));
             let _ = tokio::time::timeout(LEAVING_TIME, left).await;
             ended
@@ -234,6 +239,7 @@ impl<'a> SharedHost<'a> {
     /// to exit.
     async fn handle_signals(&self, mut signals: Signals, reload: &impl Fn()) -> Failure {
         let signal = signals.next(reload).await;
+        self.signalled.get_or_init(Instant::now);
         if let Some(handle) = self.front.backend().map(oncue_manager::Handle::from) {
             handle.stop_was_asked();
         }
