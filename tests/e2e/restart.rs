@@ -101,6 +101,23 @@ fn persistent_messages_survive_and_others_do_not() {
 }
 
 #[test]
+fn a_shutdown_logs_the_non_persistent_messages_that_it_discards() {
+    let home = Dirs::new();
+    let host = home.start();
+    host.define("mixed", json!({"trigger": "none"}));
+    let fields = [("oncue-persistence", "non-persistent")];
+    host.put_with("mixed", &fields, b"leased");
+    host.put_with("mixed", &fields, b"ready");
+    host.put("mixed", b"kept");
+    host.post("/v1/queues/mixed/get?lease=10m", &[]).expect(200);
+    host.signal("TERM");
+    until("the warning", || {
+        let log = host.log();
+        log.contains("discarded 2 non-persistent messages (2 on queue") && log.contains("mixed")
+    });
+}
+
+#[test]
 fn leases_survive_a_restart() {
     for end in ENDS {
         let home = Dirs::new();

@@ -180,7 +180,8 @@ fn unplanned(view: &HostsView, wall: Timestamp) -> Option<String> {
         count => format!("; {count} more within the hour"),
     };
     Some(format!(
-        "host \"{to}\" took over from \"{from}\": {} [{}]{more}",
+        "host \"{to}\" took over from \"{from}\": {} [{}]; any non-persistent messages and \
+         non-durable queues were lost{more}",
         last.detail, last.reason
     ))
 }

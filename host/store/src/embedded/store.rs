@@ -400,6 +400,7 @@ impl Store for EmbeddedStore {
         let Some(progress) = self.end_threads() else {
             return;
         };
+        self.shared.index.lock().warn_of_discarded();
         let engine = self.shared.engine.write().take();
         let is_sound = !self.shared.stop_if_displaced(engine.as_ref())
             && !engine

@@ -69,6 +69,7 @@ fn an_unplanned_takeover_is_an_alarm_for_an_hour() {
         detail.contains("from \"a\"") && detail.contains("lease-expired"),
         "{detail}"
     );
+    assert!(detail.contains("non-persistent messages"), "{detail}");
     world.freeze(HOUR.unsigned_abs());
     world.pass(1, &mut b, || ());
     assert!(b.rig.alarm("unplanned-takeover").is_none());

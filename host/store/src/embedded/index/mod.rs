@@ -9,6 +9,7 @@ pub(super) mod backlog;
 pub(super) mod browse;
 pub(super) mod cache;
 mod damaged;
+mod discarded;
 mod due;
 mod fill;
 pub(super) mod group;
