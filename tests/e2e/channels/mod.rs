@@ -4,5 +4,6 @@ mod away;
 mod definitions;
 mod homes;
 mod operating;
+mod own_name;
 mod reaching;
 pub mod site;

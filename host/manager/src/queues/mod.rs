@@ -342,12 +342,21 @@ impl ManagerState {
             // An AMQP client may have declared a local queue whose name contains "@".
             let encoded = QueueName::from_amqp(queue.as_str()).ok();
             let meant = encoded.filter(|it| self.queue_state(it).is_some());
-            let advice = Advice {
-                problem: format!(
-                    "queue \"{queue}\" belongs to another queue manager and only accepts puts here"
+            let local = self.localized(queue);
+            let (fact, fix) = match local.is_remote() {
+                true => (
+                    "belongs to another queue manager and only accepts puts here",
+                    "send all other requests to the queue's own manager".to_owned(),
                 ),
+                false => (
+                    "includes this queue manager's own name, which this request does not accept",
+                    format!("use the local name \"{local}\""),
+                ),
+            };
+            let advice = Advice {
+                problem: format!("queue \"{queue}\" {fact}"),
                 suggestion: meant.map(Suggestion::Queue),
-                fix: "send all other requests to the queue's own manager".to_owned(),
+                fix,
             };
             return ApiError::with_advice(Code::UnknownQueue, advice);
         }

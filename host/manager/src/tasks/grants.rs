@@ -57,6 +57,10 @@ impl Task {
         }
         queue_state.ok_or_else(|| {
             let fact = match queue.is_remote() {
+                true if !self.shared.localized(queue).is_remote() => {
+                    "includes this queue manager's own name, which only a put may do; use the \
+                    name without the \"@\" part"
+                }
                 true => {
                     "belongs to another queue manager, so it only accepts puts and a handler \
                     here cannot read from it"
