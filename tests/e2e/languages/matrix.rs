@@ -227,6 +227,7 @@ impl Matrix {
     fn javascript_time_outs_work(&self) {
         assert_eq!(self.answer("races won"), "won");
         self.fails("loses-race x", "trapped", "due past the deadline");
+        self.fails("times-race x", "trapped", "due past the deadline");
         self.fails("leaves-timer x", "trapped", "(slips.js:");
         for path in ["slow", "drip"] {
             let body = format!("gives-up {}/{path}", self.web.origin());

@@ -79,6 +79,7 @@ function checkArguments(owner, signatures) {
   for (const [name, parameters] of Object.entries(signatures)) {
     const [plain, checkAll] = [owner[name], checker(name, parameters)];
     owner[name] = function (...values) {
+      scheduler?.catchUp();
       checkAll(values);
       return plain.apply(this, values);
     };

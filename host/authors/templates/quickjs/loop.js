@@ -14,7 +14,10 @@ export const unfinished = new Map();
 /** Identifies the unit of work. The number changes with each call, commit and backout. */
 export const unit = { number: 0 };
 
-/** The scheduler of timers.ts, or null. */
+/**
+ * The scheduler of timers.ts, or null.
+ * @type {typeof import("./timers.ts").scheduler | null}
+ */
 export let scheduler = null;
 
 export function setScheduler(value) {

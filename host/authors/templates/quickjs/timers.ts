@@ -3,7 +3,7 @@
 import { timeLeft } from "oncue:handler/budget@0.1.0";
 import { now, subscribeDuration } from "wasi:clocks/monotonic-clock@0.2.12";
 import { toBinding } from "./integers.js";
-import { runMicrotasks, setScheduler } from "./loop.js";
+import { runMicrotasks, setScheduler, unhandled } from "./loop.js";
 import { needInstance } from "./snapshot.js";
 
 const NANOSECONDS_PER_MILLISECOND = 1e6;
@@ -28,17 +28,22 @@ export interface Operations {
   wait(milliseconds: number | undefined): boolean;
 }
 
-/** Returns milliseconds on a clock that never goes back. */
-export function elapsed(): number {
+function readClock(): number {
   needInstance();
   return Number(now()) / NANOSECONDS_PER_MILLISECOND;
+}
+
+/** Returns milliseconds on a clock that never goes back and is never behind a fired timer. */
+export function elapsed(): number {
+  scheduler.catchUp();
+  return readClock();
 }
 
 /** Converts milliseconds to a duration of WASI. */
 export const duration = (milliseconds: number): number | bigint =>
   toBinding(Math.ceil(Math.min(milliseconds, 2 ** 31) * NANOSECONDS_PER_MILLISECOND));
 
-const timeUntil = (timer: Timer): number => Math.max(timer.due - elapsed(), 0);
+const timeUntil = (timer: Timer): number => Math.max(timer.due - readClock(), 0);
 
 const isWorthWaiting = (timer: Timer): boolean =>
   timer.kind === "repeating" || (timer.kind === "once" && !timer.hasLost?.());
@@ -74,9 +79,20 @@ class Scheduler {
     return id;
   }
 
-  /** Called before a call of the host, so that a timer has no effect there before its time. */
+  /**
+   * Waits until a timer that fired early is due. Called before the handler calls the host, reads a
+   * clock or sets a timer, so that it cannot observe the early firing.
+   */
   catchUp(): void {
-    if (this.#firedEarly) waitUntilDue(this.#firedEarly, true);
+    if (!this.#firedEarly) return;
+    try {
+      waitUntilDue(this.#firedEarly, true);
+    } catch (error) {
+      // The message must fail even if the callback catches the error.
+      unhandled.set(this, error);
+      throw error;
+    }
+    this.#firedEarly = undefined;
   }
 
   /** Throws if work is pending that belongs to the unit which `verb` is about to end. */
@@ -124,6 +140,12 @@ const setter =
   (callback: (...values: unknown[]) => void, delay?: number, ...values: unknown[]): number =>
     scheduler.add(kind, () => callback(...values), delay);
 const clear = (id: number): void => void scheduler.timers.delete(Number(id));
+
+const wallClock = Date.now;
+Date.now = (): number => {
+  scheduler.catchUp();
+  return wallClock();
+};
 
 Object.assign(globalThis, {
   clearInterval: clear,

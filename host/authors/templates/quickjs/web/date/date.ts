@@ -1,5 +1,6 @@
 // Replaces the engine's date parser, which reads the offset in "03:04:05-0500" as a year.
 
+import { scheduler } from "../../loop.js";
 import { parseDate } from "./parser.ts";
 
 const NativeDate = Date;
@@ -24,6 +25,7 @@ function toPrimitive(value: unknown): unknown {
 }
 
 function ParsingDate(...parts: unknown[]): unknown {
+  if (!new.target || parts.length === 0) scheduler?.catchUp();
   if (!new.target) return NativeDate();
   if (parts.length === 1) {
     const value = toPrimitive(parts[0]);
