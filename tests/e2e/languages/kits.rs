@@ -171,6 +171,7 @@ fn the_python_kit_does_a_handlers_usual_work() {
     for library in ["zone", "dateutil", "pytz"] {
         kit.puts(library, "Asia/Kolkata", "05:30");
     }
+    kit.puts("dateutil", "/usr/share/zoneinfo/Asia/Kolkata", "05:30");
     kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
     kit.fails("awaited-future", "kit.otu", "did you mean \"kit.out\"?");
     kit.fails("unread-future", "kit.otu", "did you mean \"kit.out\"?");
@@ -206,6 +207,7 @@ fn the_go_kit_does_a_handlers_usual_work() {
     for case in [
         "goroutine",
         "worker",
+        "cleanup",
         "after-func",
         "stopped-timer",
         "delayed",

@@ -62,6 +62,13 @@ func (g goroutine) lines() string {
 	return lines.String()
 }
 
+// runsCleanup reports whether the goroutine is the runtime's own and is running a cleanup or a
+// finalizer. Such a goroutine finishes its work without a change in [runtime.NumGoroutine].
+func (g goroutine) runsCleanup() bool {
+	return strings.Contains(g.stack, "\nruntime.runCleanups(") ||
+		strings.Contains(g.stack, "\nruntime.runFinalizers(")
+}
+
 // noteBackground records the goroutines and timers that main and the packages' init functions left.
 func noteBackground() {
 	findTimerHeap()
@@ -97,7 +104,7 @@ func awaitUnfinishedWork() error {
 		timer, hasTimer := firstUnfinishedTimer()
 		// A list costs much fuel, so none is made while the handler's goroutines stay as many.
 		_, isBackground := background[busy.id]
-		if !isBusy || isBackground || runtime.NumGoroutine() != listed {
+		if !isBusy || isBackground || busy.runsCleanup() || runtime.NumGoroutine() != listed {
 			busy, isBusy = firstUnfinishedGoroutine()
 			listed = runtime.NumGoroutine()
 		}

@@ -36,6 +36,8 @@ def install() -> None:
 
     def find(name: str | None = None) -> tzinfo | None:
         key = name.removeprefix(":").replace(" ", "_") if isinstance(name, str) else ""
+        if key.startswith("/"):
+            key = key.rpartition("/zoneinfo/")[2]
         # If the build found no zones at all, ZoneInfo raises an error that says how to add them.
         if key in keys or (not keys and "/" in key):
             return zone(key)
