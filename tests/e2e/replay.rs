@@ -445,3 +445,15 @@ fn a_delay_that_a_running_clock_does_not_repeat_is_not_reported_as_fixed() {
     let report = desk.replay(&["failure.json", "--plugin", "new.wasm"], "inconclusive");
     says(&report["notes"], "recorded timing");
 }
+
+#[test]
+fn a_put_that_the_output_queue_would_refuse_is_not_reported_as_a_fix() {
+    let desk = Desk::with(&["traps"]);
+    desk.alter("traps", &json!({"grants": {"put": ["echo.out"]}}));
+    let mut recording = desk.recording(&desk.fails("traps", "xx"));
+    recording["process"]["output"] = json!("echo.out");
+    recording["max-output"] = json!(1);
+    desk.write("failure.json", recording.to_string());
+    let fix = ["failure.json", "--plugin", sample("echo").component];
+    says(&desk.replay(&fix, "inconclusive")["notes"], "may refuse");
+}

@@ -1,5 +1,7 @@
 //! The result of replaying a recording.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
@@ -34,6 +36,8 @@ pub struct Replayed {
     /// The destination queue and the start of the body for each message that the handler tried to
     /// put during the replay. Only the first 100 puts are listed.
     pub puts: Vec<(QueueName, Bytes)>,
+    /// The size in bytes of the largest body that the replay accepted for each destination.
+    pub largest_puts: BTreeMap<QueueName, u64>,
     pub cost: TaskCost,
 }
 
@@ -45,6 +49,9 @@ pub enum AlteredInput {
     /// The replay did not wait when the handler asked for a message or a reply. The original run
     /// may have waited, so the timing may differ.
     SkippedWait,
+    /// The handler made calls of this `kind`, but never received the error of the recorded call
+    /// with this `number`. The call that failed may have received another call's result.
+    MissedError { kind: &'static str, number: usize },
 }
 
 impl std::fmt::Display for AlteredInput {
@@ -59,6 +66,11 @@ impl std::fmt::Display for AlteredInput {
                 "the replay may not reproduce a failure that depends on timing. Waiting times are \
                  not recorded, so the replay did not wait when the handler asked for a message or \
                  a reply",
+            ),
+            Self::MissedError { kind, number } => write!(
+                formatter,
+                "call {number} ({kind}) failed in the original run. The handler still makes such \
+                 calls but never received that error in the replay, so a host may still return it"
             ),
         }
     }

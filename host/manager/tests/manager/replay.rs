@@ -244,3 +244,30 @@ fn a_replay_that_skips_a_wait_reports_it_if_time_matters() {
     );
     assert_eq!(replayed(&recording, waits::<0, 2>).altered_inputs, []);
 }
+
+/// Makes `PUTS` puts. The queue accepts only one message.
+fn puts<const PUTS: usize>(task: &TaskSession) -> CallEnd {
+    get(task);
+    for _ in 0..PUTS {
+        if task.put(plain("out", "body")).is_ok() {
+            block_on(task.commit()).expect("it commits");
+        }
+    }
+    get(task);
+    trapped()
+}
+
+#[test]
+fn a_replay_that_puts_but_never_receives_the_recorded_refusal_reports_it() {
+    let recording = recorded(&["a", "b"], puts::<3>);
+    let altered = |handler| replayed(&recording, handler).altered_inputs;
+    assert!(matches!(
+        altered(puts::<1>)[..],
+        [AlteredInput::MissedError { number: 4, .. }]
+    ));
+    assert_eq!(altered(puts::<0>), []);
+    assert_eq!(altered(puts::<2>), []);
+    assert_eq!(altered(puts::<3>), []);
+    let sizes = replayed(&recording, puts::<3>).largest_puts;
+    assert_eq!(Vec::from_iter(sizes), [(name("out"), 4)]);
+}

@@ -8,6 +8,8 @@ use oncue_manager::contract::replay::{ReplayEnd, Replayed};
 use oncue_manager::tasks::StartError;
 use oncue_terminal::render::text::detail_text;
 
+use super::sizes::Sizes;
+
 /// The note for a fix that was not compared with the version that failed.
 pub(super) const NOT_COMPARED: &str = "the plugin version that failed is not available, so the \
     replay did not check that it fails here too; to compare the two versions, copy it into this \
@@ -37,28 +39,35 @@ pub(super) fn check_commits(recorded: &Recording) -> Result<(), String> {
 }
 
 /// Checks that `again`, the replay of the version that failed, ends as the recorded call did.
+/// Returns the sizes of its puts.
 ///
 /// # Errors
 /// Returns a note for the report.
 pub(super) fn check_reproduced(
     recorded: &Recording,
     again: Result<Replayed, StartError>,
-) -> Result<(), String> {
+) -> Result<Sizes, String> {
     // Any other outcome names a limit, and its detail has figures that may vary between runs.
     let needs_same_detail = matches!(
         recorded.outcome,
         Outcome::Retry | Outcome::Rejected | Outcome::Trapped
     );
-    let instead = match again.map(|replayed| replayed.end) {
-        Ok(ReplayEnd::Ended {
-            outcome: Outcome::Committed,
-            ..
-        }) => "also succeeds".to_owned(),
-        Ok(ReplayEnd::Ended {
-            outcome, detail, ..
-        }) => {
+    let instead = match again.map(|replayed| (replayed.end, replayed.largest_puts)) {
+        Ok((
+            ReplayEnd::Ended {
+                outcome: Outcome::Committed,
+                ..
+            },
+            _,
+        )) => "also succeeds".to_owned(),
+        Ok((
+            ReplayEnd::Ended {
+                outcome, detail, ..
+            },
+            sizes,
+        )) => {
             if outcome == recorded.outcome && (!needs_same_detail || detail == recorded.detail) {
-                return Ok(());
+                return Ok(sizes);
             }
             format!(
                 "ends differently ({}: {})",
@@ -66,7 +75,7 @@ pub(super) fn check_reproduced(
                 detail_text(&detail)
             )
         }
-        Ok(ReplayEnd::Diverged(reason)) => format!("diverges ({reason})"),
+        Ok((ReplayEnd::Diverged(reason), _)) => format!("diverges ({reason})"),
         Err(error) => format!("cannot run ({})", error.0),
     };
     Err(format!(

@@ -20,6 +20,7 @@ use serde::Deserialize;
 
 use self::report::Report;
 use self::seeds::Attempt;
+use self::sizes::Sizes;
 use super::bench::Bench;
 use super::plugin;
 use crate::args::replay::{ReplayArgs, Verdict};
@@ -30,6 +31,7 @@ mod clocks;
 mod grants;
 mod report;
 mod seeds;
+mod sizes;
 
 /// The time limit for repeating a replay with different random seeds.
 const SEEDS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -109,9 +111,10 @@ pub fn run(
             format!("\"{file}\" cannot replay this recording: {reason}"),
         )
     })?;
+    let sizes = replayed.largest_puts.clone();
     let mut report = Report::new(recorded, plugin, replayed, is_changed);
     if report.verdict == Verdict::Cured {
-        match confirm_fix(screen, &bench, recorded, &tried, on_host) {
+        match confirm_fix(screen, &bench, recorded, &tried, &sizes, on_host) {
             Ok(note) => report.notes.extend(note),
             Err(doubt) => {
                 report.verdict = Verdict::Inconclusive;
@@ -155,7 +158,8 @@ fn input_notes(args: &ReplayArgs, changes: &[&str]) -> impl Iterator<Item = Stri
 }
 
 /// Checks that a recorded failure was really fixed by the new plugin version or manifest. `tried`
-/// is the recording with that change applied, and its replay has already succeeded.
+/// is the recording with that change applied, and its replay has already succeeded with puts of
+/// the given `sizes`.
 ///
 /// The success could instead come from a faster machine, an incomplete recording, a check that only
 /// a host makes, shifted clock readings or different random numbers. To rule these out, this
@@ -168,6 +172,7 @@ fn confirm_fix(
     bench: &Bench,
     recorded: &Recording,
     tried: &Recording,
+    sizes: &Sizes,
     on_host: &[PathBuf],
 ) -> Result<Option<String>, String> {
     let is_same_code = tried.component.digest == recorded.component.digest;
@@ -183,9 +188,10 @@ fn confirm_fix(
         let end = replay(bench, recording).map(|replayed| replayed.end);
         matches!(end, Ok(ReplayEnd::Ended { outcome, .. }) if outcome == expected)
     };
-    if let Some(failed) = failed {
-        baseline::check_reproduced(recorded, replay(failed, recorded.clone()))?;
-    }
+    let old_sizes = failed
+        .map(|failed| baseline::check_reproduced(recorded, replay(failed, recorded.clone())))
+        .transpose()?;
+    sizes::check(recorded, &old_sizes.unwrap_or_default(), sizes)?;
     if recorded.outcome == Outcome::PastDeadline && failed.is_none() {
         return Err(
             "the original failure was a timeout, and even the plugin version that failed may \

@@ -13,6 +13,7 @@ use oncue_core::names::QueueName;
 use oncue_core::outcome::{CallEnd, Outcome};
 use tokio::sync::oneshot;
 
+use super::missed_errors::CallKinds;
 use crate::contract::port::PutRequest;
 use crate::contract::recording::{Answer, Call, GuestClock, Recording};
 use crate::contract::replay::{AlteredInput, Difference, ReplayEnd, Replayed};
@@ -26,6 +27,9 @@ const MAX_PUTS: usize = 100;
 /// The maximum number of bytes of each outgoing message body that are shown in the result of a
 /// replay.
 const MAX_PUT_BYTES: usize = 4 << 10;
+
+/// The maximum number of destinations whose largest put a replay reports.
+const MAX_DESTINATIONS: usize = 10_000;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
@@ -44,6 +48,7 @@ pub(super) struct Player {
     pub(super) recording: Recording,
     used: Vec<bool>,
     first_unused: usize,
+    kinds: CallKinds,
     clocks: [ClockPosition; 3],
     more_random: fastrand::Rng,
     /// The number of random bytes that the handler has read.
@@ -56,6 +61,7 @@ pub(super) struct Player {
     /// exist.
     pub(super) state: BTreeMap<String, Option<Bytes>>,
     puts: Vec<(QueueName, Bytes)>,
+    largest_puts: BTreeMap<QueueName, u64>,
     difference: Option<Difference>,
     pub(super) end: Option<ReplayEnd>,
     done: Option<oneshot::Sender<Replayed>>,
@@ -68,11 +74,13 @@ impl Player {
             more_random: fastrand::Rng::with_seed(recording.time.0),
             recording,
             first_unused: 0,
+            kinds: CallKinds::default(),
             drawn: 0,
             has_skipped_wait: false,
             clocks: Default::default(),
             state: BTreeMap::new(),
             puts: Vec::new(),
+            largest_puts: BTreeMap::new(),
             difference: None,
             end: None,
             done: Some(done),
@@ -89,6 +97,7 @@ impl Player {
                 difference: self.difference.take(),
                 altered_inputs: self.altered_inputs(),
                 puts: std::mem::take(&mut self.puts),
+                largest_puts: std::mem::take(&mut self.largest_puts),
                 cost,
             });
         }
@@ -103,6 +112,7 @@ impl Player {
 
     /// Returns the recorded result of a call, and marks it as used.
     pub(super) fn take(&mut self, call: &Call) -> Option<Answer> {
+        self.kinds.add(call);
         let found = self.find(call);
         if found != Some(self.first_unused) {
             self.differs(Some(call));
@@ -133,6 +143,14 @@ impl Player {
             &publish.body,
             Call::Publish { exchange },
         )
+    }
+
+    /// Notes that the replay accepted a body of `size` bytes for `queue`.
+    pub(super) fn accepted(&mut self, queue: QueueName, size: usize) {
+        if self.largest_puts.len() < MAX_DESTINATIONS || self.largest_puts.contains_key(&queue) {
+            let largest = self.largest_puts.entry(queue).or_default();
+            *largest = (*largest).max(size as u64);
+        }
     }
 
     fn take_output(&mut self, queue: QueueName, body: &[u8], call: Call) -> Option<Answer> {
@@ -219,6 +237,7 @@ impl Player {
         if self.has_skipped_wait && time_matters {
             altered.push(AlteredInput::SkippedWait);
         }
+        altered.extend(self.kinds.missed_error(&self.recording.calls, &self.used));
         altered
     }
 

@@ -292,7 +292,9 @@ impl Mode for ReplaySession {
             route => route?,
         };
         let next_id = || self.task.shared.store.next_id();
+        let (queue, size) = (request.queue.clone(), request.body.len());
         let id = self.task.add_put(&route, request, next_id)?;
+        self.player.lock().accepted(queue, size);
         Ok(recorded_id.unwrap_or(id))
     }
 
@@ -310,7 +312,9 @@ impl Mode for ReplaySession {
             scope_to_content(&mut put);
         }
         let route = Route::onto(assumed_queue(&put.queue));
+        let (queue, size) = (put.queue.clone(), put.body.len());
         let queues = self.task.add_stand_in(put, Ok(route))?;
+        self.player.lock().accepted(queue, size);
         Ok(recorded_queues.unwrap_or(queues))
     }
 
