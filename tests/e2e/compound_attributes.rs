@@ -44,6 +44,15 @@ fn a_schedule_keeps_its_other_parts_or_names_those_that_are_dropped() {
 }
 
 #[test]
+fn altering_a_part_of_an_unknown_queue_reports_the_queue() {
+    let home = Dirs::new();
+    let host = home.start();
+    let change = "schedule.overlap=skip";
+    let (_, _, said) = oncue(&host, &["queue", "alter", "nosuch", change]);
+    assert!(said.contains("unknown-queue"), "{said}");
+}
+
+#[test]
 fn a_part_cannot_be_both_set_and_reset() {
     let home = Dirs::new();
     let host = home.start();

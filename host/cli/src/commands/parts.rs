@@ -26,13 +26,16 @@ pub(super) struct DefinitionPatch {
 impl DefinitionPatch {
     /// Builds the request body that changes a queue or process definition. `path` is the
     /// definition's API path, and `whom` describes it in error messages, such as `queue "orders"`.
+    ///
+    /// `resets` is `None` for `define`, which does not need the definition to exist.
     pub(super) fn new<O: AttributeOwner>(
         context: &Context,
         path: &[&str],
         whom: &str,
         attributes: &Attributes<O>,
-        resets: &[String],
+        resets: Option<&[String]>,
     ) -> Result<Self, Failure> {
+        let (must_exist, resets) = (resets.is_some(), resets.unwrap_or_default());
         let is_whole = |name: &str| part_of::<O>(name).is_none();
         let whole_resets = Vec::from_iter(resets.iter().filter(|name| is_whole(name)).cloned());
         let mut body = attributes.only(is_whole).patch(whom, &whole_resets)?;
@@ -46,7 +49,7 @@ impl DefinitionPatch {
         let view = if parts.is_empty() {
             Value::Null
         } else {
-            present(context, path)?
+            present(context, path, must_exist)?
         };
         let refuse = |fault: Fault| {
             let message = format!("the definition of {whom} is invalid");
@@ -120,10 +123,11 @@ fn part_of<O: AttributeOwner>(name: &str) -> Option<(&'static str, &str)> {
     split_part(name).filter(|(attribute, _)| O::TABLE.iter().any(|info| info.name == *attribute))
 }
 
-/// Fetches the definition at `path` as JSON. Returns `null` if the definition does not exist yet.
-fn present(context: &Context, path: &[&str]) -> Result<Value, Failure> {
+/// Fetches the definition at `path` as JSON. Returns `null` if the definition does not exist yet,
+/// unless `must_exist` is set.
+fn present(context: &Context, path: &[&str], must_exist: bool) -> Result<Value, Failure> {
     match context.client.ask(Request::get(path)) {
-        Err(failure) if failure.exit == Exit::NotFound => Ok(Value::Null),
+        Err(failure) if failure.exit == Exit::NotFound && !must_exist => Ok(Value::Null),
         answer => answer,
     }
 }

@@ -285,7 +285,7 @@ fn counts(view: &QueueView) -> Table {
 fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
     let (path, whom) = (["queues", name], format!("queue \"{name}\""));
-    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, &[])?;
+    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, None)?;
     let answer = context.client.send(Request::put(&path, &patch.body))?;
     let what = if answer.status == 201 {
         "is defined"
@@ -308,7 +308,8 @@ fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
 fn alter(context: &Context, args: &AlterQueueArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
     let (path, whom) = (["queues", name], format!("queue \"{name}\""));
-    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, &args.reset)?;
+    let resets = Some(args.reset.as_slice());
+    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, resets)?;
     let answer = context.client.ask(Request::patch(&path, &patch.body))?;
     patch.warn(context, &decode::<QueueView>(&answer)?.warnings);
     dangling::warn_of_missing_backout_queue(context, &patch.body);

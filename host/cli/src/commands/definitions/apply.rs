@@ -50,6 +50,9 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
                 screen.warn_incomplete(&warning);
             }
         }
+        if let Some(warning) = rabbitmq::vhost_warning(file.vhost.as_deref()) {
+            screen.warn_incomplete(&warning);
+        }
         topology::warn_of_defined_queues(context, &file.topology);
         if !args.dry_run && !changed.is_empty() {
             warn_of_queues(context, &changed);

@@ -48,6 +48,8 @@ pub(super) struct DefinitionsFile {
     /// The definitions that cannot be imported from a RabbitMQ export. It is `None` if the file has
     /// oncue's own format.
     pub(super) skipped: Option<Vec<Skipped>>,
+    /// The virtual host that is imported from a RabbitMQ export, if the file names it.
+    pub(super) vhost: Option<String>,
 }
 
 /// Reads and parses the definitions file at `path`, or stdin if `path` is `-`.
@@ -61,6 +63,15 @@ pub(super) fn file(path: &Path, vhost: Option<&str>) -> Result<DefinitionsFile, 
     })
 }
 
+fn imported(import: rabbitmq::Import) -> DefinitionsFile {
+    DefinitionsFile {
+        objects: Vec::new(),
+        topology: import.topology,
+        skipped: Some(import.skipped),
+        vhost: import.vhost,
+    }
+}
+
 /// Parses TOML or JSON definitions. `vhost` selects a virtual host in an export of RabbitMQ.
 pub(super) fn definitions(text: &str, vhost: Option<&str>) -> Result<DefinitionsFile, Vec<String>> {
     let raw = if text.trim_start().starts_with('{') {
@@ -72,11 +83,7 @@ pub(super) fn definitions(text: &str, vhost: Option<&str>) -> Result<Definitions
     let raw = raw.map_err(|fault| vec![fault.trim_end().to_owned()])?;
     if rabbitmq::is_export(&raw) {
         let import = rabbitmq::convert(&raw, vhost).map_err(|fault| vec![fault])?;
-        return Ok(DefinitionsFile {
-            objects: Vec::new(),
-            topology: import.topology,
-            skipped: Some(import.skipped),
-        });
+        return Ok(imported(import));
     }
     if vhost.is_some() {
         return Err(vec![
@@ -121,6 +128,7 @@ pub(super) fn definitions(text: &str, vhost: Option<&str>) -> Result<Definitions
             objects: wanted,
             topology,
             skipped: None,
+            vhost: None,
         })
     } else {
         if tables

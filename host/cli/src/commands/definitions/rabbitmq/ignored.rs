@@ -34,6 +34,16 @@ fn matches_built_in(entry: &Raw, kind: ExchangeKind) -> bool {
             .all(|(name, value)| flag(entry, name, value) == Ok(value))
 }
 
+/// Returns a warning if the imported virtual host is not the one that a host serves by default.
+pub(in crate::commands::definitions) fn vhost_warning(vhost: Option<&str>) -> Option<String> {
+    let vhost = vhost.filter(|it| *it != "/")?;
+    Some(format!(
+        "the definitions come from the virtual host {vhost:?}, and an import does not rename the \
+         host's virtual host, which is \"/\" by default. If clients connect to {vhost:?}, make \
+         sure that the setting amqp-virtual-host has that value"
+    ))
+}
+
 /// Returns a warning for each imported queue with `x-expires`. Such a queue is unused until its
 /// consumers switch to oncue, so it can expire before they do.
 pub(in crate::commands::definitions) fn expiry_warnings(topology: &Topology) -> Vec<String> {

@@ -20,7 +20,7 @@ use oncue_core::exchange::{
 use oncue_core::names::QueueName;
 use serde::Serialize;
 
-pub(super) use self::ignored::expiry_warnings;
+pub(super) use self::ignored::{expiry_warnings, vhost_warning};
 use self::policies::policy_reason;
 
 /// The keys of the lists in a RabbitMQ definitions export that oncue can import.
@@ -133,6 +133,8 @@ pub(super) fn resolve(
 pub(super) struct Import {
     pub(super) topology: Topology,
     pub(super) skipped: Vec<Skipped>,
+    /// The imported virtual host, if the file names it.
+    pub(super) vhost: Option<String>,
 }
 
 /// Returns whether a definitions file was exported by RabbitMQ. It looks for top-level keys that
@@ -269,7 +271,10 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
         let name = text(entry, "name").or_else(|| text(entry, "user"));
         name.unwrap_or_default().to_owned()
     };
-    let mut import = Import::default();
+    let mut import = Import {
+        vhost: vhost.map(str::to_owned),
+        ..Import::default()
+    };
     let built_in = ExchangeTable::default();
     for entry in ours("exchanges") {
         let added = add_exchange(&mut import.topology, &built_in, entry);

@@ -240,3 +240,14 @@ fn an_imported_queue_that_can_expire_gets_a_warning() {
     assert_eq!(warnings.len(), 1);
     assert!(warnings[0].starts_with("queue \"b\""), "{warnings:?}");
 }
+
+#[test]
+fn a_virtual_host_other_than_the_default_gets_a_hint() {
+    for (vhost, has_hint) in [("shop", true), ("/", false)] {
+        let file = r#"{"queues": [{"vhost": "VHOST", "name": "q"}]}"#.replace("VHOST", vhost);
+        let file: Raw = serde_json::from_str(&file).expect("JSON");
+        let import = convert(&file, None).expect("an import");
+        let hint = vhost_warning(import.vhost.as_deref()).unwrap_or_default();
+        assert_eq!(hint.contains("amqp-virtual-host"), has_hint, "{vhost}");
+    }
+}
