@@ -293,6 +293,15 @@ impl Arguments {
         Some(Mode { needs_all, with_x })
     }
 
+    /// Returns the first argument that a headers exchange ignores because its name starts with
+    /// `x-`.
+    #[must_use]
+    pub fn first_ignored(&self) -> Option<&str> {
+        let with_x = self.mode()?.with_x;
+        let mut names = self.0.keys().map(String::as_str);
+        names.find(|name| !with_x && *name != MODE && name.starts_with("x-"))
+    }
+
     /// Returns whether `x-match` is absent or has a valid value.
     pub(super) fn has_valid_mode(&self) -> bool {
         self.mode().is_some()

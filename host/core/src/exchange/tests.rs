@@ -312,3 +312,19 @@ fn a_typed_argument_matches_the_text_that_handlers_see() {
         assert!(!argument.accepts_text(other), "{other}");
     }
 }
+
+#[test]
+fn an_x_argument_is_reported_as_ignored_unless_the_mode_compares_it() {
+    use super::arguments::{Argument, Arguments};
+
+    for (mode, name, is_ignored) in [
+        ("all", "x-region", true),
+        ("any-with-x", "x-region", false),
+        ("all", "region", false),
+    ] {
+        let pairs = [("x-match", mode), (name, "eu")];
+        let pairs = pairs.map(|(key, value)| (key.to_owned(), Argument::Text(value.to_owned())));
+        let arguments = Arguments(pairs.into());
+        assert_eq!(arguments.first_ignored(), is_ignored.then_some(name));
+    }
+}

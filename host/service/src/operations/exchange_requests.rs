@@ -61,8 +61,15 @@ impl Exchanges<'_> {
     fn filter_warning(self, binding: &Binding) -> Option<String> {
         let name = &binding.source;
         let kind = self.handle().exchanges().get(name).ok()?.kind;
-        let is_ignored = kind != ExchangeKind::Headers && !binding.arguments.is_empty();
-        is_ignored.then(|| {
+        if kind == ExchangeKind::Headers {
+            let argument = binding.arguments.first_ignored()?;
+            return Some(format!(
+                "exchange \"{name}\" ignores binding arguments that start with x-, so \
+                 {argument:?} filters nothing; to compare such arguments, set x-match to \
+                 all-with-x or any-with-x"
+            ));
+        }
+        (!binding.arguments.is_empty()).then(|| {
             format!(
                 "exchange \"{name}\" has the type {kind}, so the binding's arguments filter \
                  nothing; to filter by properties, use a headers exchange",
