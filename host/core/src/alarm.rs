@@ -96,6 +96,8 @@ pub struct AlarmInput<'a> {
     /// Whether the queue was declared by an AMQP client and has no process definition. The messages
     /// of such a queue go only to external consumers, never to a handler.
     pub is_for_consumers: bool,
+    /// Whether waiting is the queue's purpose, as on a delay queue that has never had a consumer.
+    pub may_wait: bool,
     /// How long the queue has been stalled, or `None` if no message has expired unprocessed during
     /// the stall.
     pub missed_for: Option<Millis>,

@@ -367,6 +367,8 @@ pub struct Due {
     pub message: Message,
     /// The kind of timer that has fired.
     pub what: DueWhat,
+    /// Whether the message was leased. If it has also expired, `what` reports only the expiry.
+    pub was_leased: bool,
 }
 
 /// The kind of timer that has fired for a message.

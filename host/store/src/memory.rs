@@ -257,6 +257,7 @@ impl Store for MemoryStore {
     ) -> Result<Vec<Due>, StoreError> {
         let claimed = self.run(|model| model.claim_due(owner, now, max));
         let due = claimed.into_iter().map(|(queue, message, over)| Due {
+            was_leased: matches!(over, Over::Lease | Over::LeaseAndExpiry),
             queue,
             message,
             what: over.into(),
@@ -472,7 +473,7 @@ impl From<Over> for DueWhat {
         match over {
             Over::Wait(wait) => Self::Wait(wait),
             Over::Lease => Self::Lease,
-            Over::Expiry => Self::Expiry,
+            Over::Expiry | Over::LeaseAndExpiry => Self::Expiry,
         }
     }
 }

@@ -45,20 +45,45 @@ pub struct Streak {
     length: u8,
 }
 
+/// A series of expiries on one queue, with no success and no long gap between them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ExpiryRun {
+    /// The host's uptime at the first and at the latest expiry.
+    span: Option<(Millis, Millis)>,
+}
+
+impl ExpiryRun {
+    /// Records an expiry at the uptime `ran`, and returns the uptime at which the series began.
+    pub fn extend(&mut self, facts: &Facts<'_>, ran: Millis) -> Millis {
+        let attributes = facts.attributes;
+        let max_gap = EXPIRY_MEMORY
+            .max(attributes.alarm_oldest.unwrap_or(0))
+            .max(attributes.service_interval);
+        let first = match self.span {
+            Some((first, latest)) if ran.saturating_sub(latest) <= max_gap => first,
+            _ => ran,
+        };
+        self.span = Some((first, ran));
+        first
+    }
+}
+
 /// The state of a queue at one alarm check.
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
     pub queue: &'a QueueName,
     pub facts: Facts<'a>,
-    /// Whether an attempt has failed since the last check.
-    pub has_failed: bool,
+    /// The number of attempts that have failed since the last check.
+    pub failures: u8,
     /// Whether a handler or consumer may be removing this queue's dead letters. If so, an absence
     /// of dead letters does not show that the queue is healthy.
     ///
-    /// Ignored unless `has_failed` or `was_failing` is true.
+    /// Ignored unless an attempt has failed or `was_failing` is true.
     pub may_be_drained: bool,
     /// Whether external consumers have been getting messages from the queue.
     pub has_consumers: bool,
+    /// Whether the queue is a delay queue or a buffer, whose messages are meant to wait.
+    pub may_wait: bool,
     /// Whether the queue is currently unable to process messages: an operator has
     /// [stopped](is_stopped) it, its handler cannot start, or its channel cannot send.
     pub is_blocked: bool,
@@ -116,6 +141,8 @@ pub struct Stall {
     /// The time of the last failed attempt. This is set only for queues whose dead letters may be
     /// consumed; see [`FAILURE_MEMORY`].
     last_failure: Option<Millis>,
+    /// The number of failed attempts since `last_failure` was last unset.
+    failures: u32,
     /// The most recent time at which a message expired after failing to be processed.
     last_expiry: Option<Millis>,
     /// The latest message that expired unprocessed. It is remembered so that a stalled queue does
@@ -214,12 +241,12 @@ impl Stall {
         let counts = seen.facts.counts;
         self.last_expiry
             .take_if(|time| ran.saturating_sub(*time) >= EXPIRY_MEMORY);
-        let has_expired = self.last_expiry.is_some();
+        let (has_expired, has_failed) = (self.last_expiry.is_some(), seen.failures > 0);
         // The time of the last failure is not stored, so a restart counts as one.
-        if (seen.has_failed || seen.was_failing) && seen.may_be_drained {
+        if (has_failed || seen.was_failing) && seen.may_be_drained {
             self.last_failure = Some(ran);
         }
-        if seen.has_failed && seen.may_be_drained && self.first_failure.is_none() {
+        if has_failed && seen.may_be_drained && self.first_failure.is_none() {
             self.extend_streak(ran);
         }
         // Infrequent failures are remembered for longer, so that the alarm lasts between them.
@@ -229,13 +256,20 @@ impl Stall {
         };
         self.last_failure
             .take_if(|time| ran.saturating_sub(*time) >= memory);
+        self.failures = match self.last_failure {
+            Some(_) => self.failures.saturating_add(u32::from(seen.failures)),
+            None => 0,
+        };
+        // One or two bad messages cannot fail this often, even if they use up their attempts.
+        let attempts = seen.facts.attributes.backout_threshold.max(1);
+        let is_burst = self.failures / attempts >= u32::from(FAILING_STREAK);
         if counts.depth() <= counts.delayed && !has_expired && self.last_failure.is_none() {
             self.first_failure = None;
             return None;
         }
         let is_raised = self.is_failing || seen.was_failing;
         // A first retry that is still running is no evidence that the queue keeps failing.
-        if !(is_raised || seen.has_failed || counts.retrying > 0 || has_expired) {
+        if !(is_raised || has_failed || is_burst || counts.retrying > 0 || has_expired) {
             return None;
         }
         let lasted = ran.saturating_sub(*self.first_failure.get_or_insert(ran));
@@ -263,7 +297,7 @@ impl Stall {
         let unexplained_since = self.unexplained_since.take().unwrap_or(ran);
         let (limit, lasted) = (seen.facts.attributes.alarm_oldest?, self.duration(ran)?);
         if !self.is_stalled && !seen.was_stalled {
-            if seen.is_explained || self.is_failing {
+            if seen.is_explained || seen.may_wait || self.is_failing {
                 return None;
             }
             // A queue whose hold has just ended gets time to complete its first message.
@@ -336,8 +370,8 @@ pub fn triggers_process(facts: &Facts<'_>) -> bool {
 }
 
 /// Returns whether a queue that [`triggers_process`] has been losing messages to expiry for long
-/// enough to raise an alarm. `span` is the time from the first to the latest expiry since the last
-/// success.
+/// enough to raise an alarm. `span` is the time from the first to the latest expiry of an
+/// [`ExpiryRun`].
 ///
 /// Unlike [`is_missed`], this deliberately ignores why the messages waited, so that no trigger
 /// condition or hold can hide a continuing loss.

@@ -48,6 +48,7 @@ impl Case {
             declaration: None,
             unserved: None,
             is_for_consumers: false,
+            may_wait: false,
             missed_for: None,
         };
         let now = Now {
@@ -361,6 +362,7 @@ fn a_queue_with_room_is_not_called_full_after_a_refusal() {
             declaration: None,
             unserved: None,
             is_for_consumers: false,
+            may_wait: false,
             missed_for: None,
         };
         let text = queue_full(&seen, true, false).expect("an alarm");

@@ -102,7 +102,7 @@ impl Watch {
     #[must_use]
     pub fn wants_oldest(&self, seen: &AlarmInput<'_>, now: Now) -> bool {
         ((self.got == 0 || self.inherited) && is_stuck(seen, now.time))
-            || self.is_overdue(&seen.facts, now)
+            || (!seen.may_wait && self.is_overdue(&seen.facts, now))
     }
 
     /// Returns whether the queue is unattended: it has no task or consumer, and its messages have
@@ -171,7 +171,7 @@ impl Watch {
 
     fn oldest_waiting(&self, seen: &AlarmInput<'_>, now: Now) -> Option<String> {
         let limit = seen.facts.attributes.alarm_oldest?;
-        if !self.is_overdue(&seen.facts, now) {
+        if seen.may_wait || !self.is_overdue(&seen.facts, now) {
             return None;
         }
         let put = seen.oldest?;

@@ -316,7 +316,8 @@ impl Arguments {
 
     /// Returns whether the queue can discard undelivered messages, because it has a message TTL or
     /// drops old messages when it is full.
-    pub(super) fn discards_waiting_messages(&self) -> bool {
+    #[must_use]
+    pub fn discards_waiting_messages(&self) -> bool {
         self.message_ttl.is_some() || (self.is_limited() && !self.rejects_publishes())
     }
 

@@ -261,13 +261,10 @@ impl Declaration {
         let arguments = &self.arguments;
         let is_fifo =
             arguments.kind == QueueKind::Classic && arguments.max_priority.unwrap_or(0) == 0;
-        // On such a queue, messages are meant to wait until they expire or are pushed out.
-        let may_wait = arguments.discards_waiting_messages();
         QueuePatch {
             max_depth: Some(Change::Set(self.max_depth())),
             delivery: is_fifo.then_some(Change::Set(Delivery::Fifo)),
             default_expiry: (arguments.message_ttl).map(|ttl| Change::Set(Some(ttl.max(1)))),
-            alarm_oldest: may_wait.then_some(Change::Set(None)),
             ..QueuePatch::default()
         }
     }

@@ -174,6 +174,8 @@ pub enum Over {
     Lease,
     /// The message has expired.
     Expiry,
+    /// The lease of a message has ended, and the message has expired.
+    LeaseAndExpiry,
 }
 
 /// A message returned by [`Model::claim_due`], as `(queue, message, reason)`. The reason says

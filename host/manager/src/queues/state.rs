@@ -5,7 +5,9 @@
 //! (the dirty list).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{
+    AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
+};
 
 use arc_swap::ArcSwap;
 use oncue_core::backout::UnitLimit;
@@ -51,8 +53,8 @@ pub struct QueueState {
     pub(crate) clears: AtomicU16,
     /// Whether a message was handled successfully since the last periodic sweep.
     succeeded: AtomicBool,
-    /// Whether a delivery attempt failed since the last periodic sweep.
-    failed: AtomicBool,
+    /// The number of failed delivery attempts since the last periodic sweep. It saturates.
+    failures: AtomicU8,
     pub(super) moving: Box<HotCounters>,
     /// Whether the queue was deleted. A new queue with the same name gets a new state.
     pub(super) gone: AtomicBool,
@@ -122,7 +124,7 @@ impl QueueState {
             conflicts: AtomicU32::new(0),
             clears: AtomicU16::new(0),
             succeeded: AtomicBool::new(false),
-            failed: AtomicBool::new(false),
+            failures: AtomicU8::new(0),
             moving: Box::new(HotCounters {
                 depth: AtomicI64::new(counts.depth()),
                 wakeups: Wakeups::new(counts.ready.iter().sum()),
@@ -233,14 +235,15 @@ impl QueueState {
     }
 
     pub(super) fn note_failure(&self) {
-        self.failed.store(true, Ordering::Relaxed);
+        let order = Ordering::Relaxed;
+        let _ = (self.failures).fetch_update(order, order, |count| count.checked_add(1));
     }
 
-    /// Returns and clears the flags `(succeeded, failed)`, which say whether any attempt to handle
-    /// this queue's messages succeeded or failed since the last call.
-    pub(crate) fn take_outcomes(&self) -> (bool, bool) {
-        let take = |flag: &AtomicBool| flag.swap(false, Ordering::Relaxed);
-        (take(&self.succeeded), take(&self.failed))
+    /// Returns whether any attempt to handle this queue's messages succeeded since the last call,
+    /// and how many attempts failed.
+    pub(crate) fn take_outcomes(&self) -> (bool, u8) {
+        let has_succeeded = self.succeeded.swap(false, Ordering::Relaxed);
+        (has_succeeded, self.failures.swap(0, Ordering::Relaxed))
     }
 
     /// Adds to the count of messages put.

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use oncue_core::declared::Declaration;
+use oncue_core::definition::Origin;
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
@@ -36,6 +38,19 @@ impl ConsumedQueues {
     /// Returns whether a consumer has ever read or subscribed to the queue.
     pub(super) fn contains(&self, entry: &QueueEntry) -> bool {
         is_used_in_this_run(entry) || self.known.contains(&entry.name)
+    }
+
+    /// Returns whether the queue is a delay queue or a buffer, whose messages are meant to wait
+    /// until they expire or are pushed out.
+    ///
+    /// A process, a past or present consumer, or an explicit `alarm-oldest` shows that the messages
+    /// are meant to be processed.
+    pub(super) fn may_wait(&self, entry: &QueueEntry, declaration: Option<&Declaration>) -> bool {
+        declaration.is_some_and(|it| it.arguments.discards_waiting_messages())
+            && entry.attributes.process.is_none()
+            && entry.counts.leased == 0
+            && !self.contains(entry)
+            && entry.definition.origin("alarm-oldest") == Origin::Default
     }
 
     /// Remembers the queue if a consumer has used it since the host started. Alarms use this to

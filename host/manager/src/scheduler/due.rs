@@ -13,7 +13,8 @@ use oncue_store::{Due, DueWhat, StoreError};
 use super::catalog::Catalog;
 use super::context::Context;
 use super::expiry_log::ExpiryLog;
-use super::progress_alarms::Stalls;
+use super::expiry_scans::ExpiryScans;
+use super::progress_alarms::{Stalls, has_consumers};
 use crate::observe::metrics::By;
 use crate::observe::traces::Span;
 use crate::observe::traces::consumer::ConsumerAction;
@@ -49,6 +50,7 @@ pub(crate) struct DueMessages {
     grace_until: Option<Timestamp>,
     keeps_expired_dead_letters: bool,
     log: ExpiryLog,
+    scans: ExpiryScans,
 }
 
 impl DueMessages {
@@ -59,6 +61,7 @@ impl DueMessages {
             grace_until: None,
             keeps_expired_dead_letters,
             log: ExpiryLog::default(),
+            scans: ExpiryScans::default(),
         }
     }
 
@@ -87,6 +90,7 @@ impl DueMessages {
         now: Timestamp,
     ) -> Option<Timestamp> {
         self.log.write_if_due(now);
+        self.scans.begin(now);
         if cx.catalog.host.store_stopped {
             // A running grace period is not extended, or a flapping database would stop all timers.
             self.is_grace_owed = self.grace > 0 && self.grace_until.is_none();
@@ -98,13 +102,14 @@ impl DueMessages {
         for _ in 0..DUE_UNITS {
             let next = cx.shared.store.next_due();
             if next.is_none_or(|due| due > now) {
+                self.scans.complete(now);
                 return next;
             }
             if cx.shared.declared.is_backlog_full(DeathReason::Expired) {
                 return Some(now.after(super::declared::RECHECK));
             }
             let owner = cx.shared.new_owner();
-            let dues = match claim_batch(cx, stalls, &mut self.log, owner, now) {
+            let dues = match claim_batch(cx, stalls, &mut self.log, self.scans, owner, now) {
                 Ok(None) => return next,
                 Ok(Some(dues)) => dues,
                 Err(error) => {
@@ -181,8 +186,9 @@ impl DueMessages {
                         disposition,
                     };
                 }
-                note_expiry(cx, stalls, &queue, &message);
-                self.log.note(cx, &queue, &message);
+                note_expiry(cx, stalls, self.scans, &queue, &message, due.was_leased);
+                let maybe_in_flight = due.was_leased || self.scans.may_have_missed(&message);
+                self.log.note(cx, stalls, &queue, &message, maybe_in_flight);
                 cx.shared.metrics.expired.add(1);
                 Disposition::Remove
             }
@@ -225,20 +231,26 @@ impl DueMessages {
 
 /// Records that a message has expired, so that alarms can detect a failing or stalled queue.
 ///
-/// If a consumer was still holding the message, the expiry is also reported as a processing
+/// If a consumer or task was holding the message, the expiry is also reported as a processing
 /// failure.
-fn note_expiry(cx: &Context, stalls: &mut Stalls, queue: &QueueName, message: &Message) {
-    // The store reports only the expiry. If some messages are not leased, `no-progress` applies.
-    let was_leased = cx.catalog.queues.get(queue).is_some_and(|entry| {
-        let counts = &entry.counts;
-        counts.leased > 0 && counts.leased == counts.depth()
-    });
+fn note_expiry(
+    cx: &Context,
+    stalls: &mut Stalls,
+    scans: ExpiryScans,
+    queue: &QueueName,
+    message: &Message,
+    was_leased: bool,
+) {
+    let was_returned = scans.missed(message)
+        && (cx.catalog.queues.get(queue))
+            .is_some_and(|entry| entry.attributes.process.is_some() || has_consumers(cx, entry));
     if was_leased && let Some(state) = cx.shared.queue_state(queue) {
         let ids = std::iter::once(message.header.id);
         cx.shared
             .attempt_failed(&state, &Trouble::LeaseExpired, ids, None);
     }
-    if (was_leased || message.attempts.backout_count > 0) && message.dead_letter.is_none() {
+    let has_failed = message.attempts.backout_count > 0 || message.attempts.interrupted_count > 0;
+    if (was_leased || was_returned || has_failed) && message.dead_letter.is_none() {
         stalls.failed_message_expired(cx.ran, queue);
     }
     stalls.message_expired(cx, queue, message.attempts.deferred_since.is_some());
@@ -253,6 +265,15 @@ fn drops_declared_expiries(cx: &Context, queue: &QueueName) -> bool {
     })
 }
 
+/// Returns whether a client declared `queue` with `x-message-ttl`. As in RabbitMQ, an expiry in
+/// flight is routine on such a queue.
+fn has_declared_ttl(cx: &Context, queue: &QueueName) -> bool {
+    cx.shared.queue_state(queue).is_some_and(|state| {
+        let declaration = state.declaration();
+        declaration.is_some_and(|it| it.arguments.message_ttl.is_some())
+    })
+}
+
 /// Locks and returns a batch of messages whose delay, lease or time to live has ended. Returns
 /// `None` if there are none.
 ///
@@ -262,6 +283,7 @@ fn claim_batch(
     cx: &Context,
     stalls: &mut Stalls,
     log: &mut ExpiryLog,
+    scans: ExpiryScans,
     owner: OwnerId,
     now: Timestamp,
 ) -> Result<Option<Vec<Due>>, StoreError> {
@@ -286,7 +308,9 @@ fn claim_batch(
             }
             let queue = due.queue.clone();
             if drops_declared_expiries(cx, &queue) {
-                log.note(cx, &queue, &due.message);
+                let maybe_in_flight = (due.was_leased || scans.may_have_missed(&due.message))
+                    && !has_declared_ttl(cx, &queue);
+                log.note(cx, stalls, &queue, &due.message, maybe_in_flight);
             }
             let was_deferred = due.message.attempts.deferred_since.is_some();
             match shared.unless_declared_expiry(owner, due) {

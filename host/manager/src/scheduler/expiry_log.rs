@@ -1,6 +1,6 @@
 //! Reports the expiry of messages that a failure or the host held back, that an operator redrove,
-//! or that no task was started for. Other expiries are routine, and are only counted in the
-//! metrics.
+//! that were in flight, or that no task was started for. Other expiries are routine, and are only
+//! counted in the metrics.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +11,7 @@ use oncue_core::time::{Millis, Timestamp};
 
 use super::context::Context;
 use super::failure_views::is_stuck;
-use super::progress_alarms::is_blocked;
+use super::progress_alarms::{Stalls, is_blocked};
 use crate::queues::declared::Loss;
 
 /// The minimum time between two log lines about one queue, in milliseconds.
@@ -32,8 +32,8 @@ impl Expiries {
         let Self { count, ids } = self;
         if count > 0 {
             tracing::warn!(%queue, count, ?ids, "deleted messages that expired after a redrive, a \
-                 resend, a failed attempt or a deferral, or while their queue was held or was not \
-                 being processed");
+                 resend, a failed attempt or a deferral, while in flight, or while their queue \
+                 was held or was not being processed");
         }
     }
 }
@@ -50,7 +50,16 @@ pub(super) struct ExpiryLog {
 impl ExpiryLog {
     /// Records that `message` is being deleted because it has expired. Raises `messages-dropped` if
     /// the message was redriven or resent.
-    pub(super) fn note(&mut self, cx: &Context, queue: &QueueName, message: &Message) {
+    ///
+    /// Set `maybe_in_flight` if a consumer or task may have held the message when it expired.
+    pub(super) fn note(
+        &mut self,
+        cx: &Context,
+        stalls: &Stalls,
+        queue: &QueueName,
+        message: &Message,
+        maybe_in_flight: bool,
+    ) {
         // The deletion of a dead letter is logged separately.
         if message.dead_letter.is_some() {
             return;
@@ -61,9 +70,11 @@ impl ExpiryLog {
             let losses = &shared.declared.losses;
             losses.note(queue, Loss::RedrivenExpired, shared.now());
         }
-        let is_held =
-            |entry: &QueueEntry| is_stuck(entry) || is_blocked(cx, entry) || is_unattended(entry);
+        let is_held = |entry: &QueueEntry| {
+            is_stuck(entry) || is_blocked(cx, entry) || is_unattended(cx, stalls, entry)
+        };
         if was_redriven
+            || maybe_in_flight
             || attempts.backout_count > 0
             || attempts.interrupted_count > 0
             || attempts.deferred_since.is_some()
@@ -105,11 +116,12 @@ impl ExpiryLog {
     }
 }
 
-/// Returns whether the queue has a process, and either runs no task or has no alarm that would
-/// report a stuck task.
-fn is_unattended(entry: &QueueEntry) -> bool {
+/// Returns whether the queue has a process, and either runs no task, or has completed no message
+/// for an [`INTERVAL`] and has no alarm that would report this.
+fn is_unattended(cx: &Context, stalls: &Stalls, entry: &QueueEntry) -> bool {
+    let is_stalled = || stalls.duration(cx.ran, &entry.name) >= Some(INTERVAL);
     entry.attributes.process.is_some()
-        && (entry.gate.running() == 0 || entry.attributes.alarm_oldest.is_none())
+        && (entry.gate.running() == 0 || (entry.attributes.alarm_oldest.is_none() && is_stalled()))
 }
 
 impl Drop for ExpiryLog {

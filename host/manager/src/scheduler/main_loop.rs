@@ -460,6 +460,7 @@ impl Manager {
             declaration,
             unserved: unserved.as_ref(),
             is_for_consumers: declaration.is_some() && entry.attributes.process.is_none(),
+            may_wait: consumed.may_wait(entry, declaration),
             missed_for,
         };
         if seen.is_for_consumers {

@@ -24,6 +24,7 @@ pub mod due;
 mod exchanges;
 pub(crate) mod expired_state;
 mod expiry_log;
+mod expiry_scans;
 mod failure_views;
 pub(crate) mod homes;
 pub(crate) mod host_alarms;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::alarm::Alarm;
 use oncue_core::alarm::progress::{
-    MissedMessage, Observation, Stall, Streak, is_missed, is_stopped, keeps_expiring,
+    ExpiryRun, MissedMessage, Observation, Stall, Streak, is_missed, is_stopped, keeps_expiring,
     triggers_process,
 };
 use oncue_core::definition::Usage;
@@ -27,9 +27,9 @@ pub(crate) struct Stalls {
     /// The streaks of failures of the queues that have no entry in `by_queue`. They are kept apart
     /// so that the periodic check does not visit these queues.
     streaks: BTreeMap<QueueName, Streak>,
-    /// The monotonic time of the first expiry since the last success, for queues that trigger a
-    /// process. The periodic check does not visit a queue for this entry alone.
-    first_expiries: BTreeMap<QueueName, Millis>,
+    /// The expiries since the last success, for queues that trigger a process. The periodic check
+    /// does not visit a queue for this entry alone.
+    expiry_runs: BTreeMap<QueueName, ExpiryRun>,
     /// The queues on which a message has expired while being retried. Each entry is cleared when
     /// that queue's alarms are next checked.
     newly_expired: BTreeSet<QueueName>,
@@ -66,7 +66,8 @@ impl Stalls {
         now: Timestamp,
     ) {
         let queue = &state.name;
-        let (has_succeeded, has_failed) = state.take_outcomes();
+        let (has_succeeded, failures) = state.take_outcomes();
+        let has_failed = failures > 0;
         // Only the first check resumes the alarm, so a queue that recovers gets a new grace period.
         let was_failing = cx.alarms.was_raised(queue, Alarm::QueueFailing)
             && self.rechecked.insert(queue.clone());
@@ -93,10 +94,11 @@ impl Stalls {
         let seen = Observation {
             queue,
             facts: cx.catalog.facts(entry),
-            has_failed,
+            failures,
             may_be_drained: (has_failed || was_failing) && may_be_drained(cx, entry),
             // People get single replies and dead letters without meaning to consume the rest.
             has_consumers: has_consumers(cx, entry) && !dead_letters.has_only_dead_letters(queue),
+            may_wait: cx.consumed.may_wait(entry, state.declaration()),
             is_blocked: has_missed && (is_blocked(cx, entry) || channels.holds(entry)),
             now,
             is_explained: EXPLANATIONS.iter().any(|alarm| entry.watch.has(*alarm)),
@@ -148,7 +150,10 @@ impl Stalls {
         };
         let facts = cx.catalog.facts(entry);
         let expiring_since = triggers_process(&facts)
-            .then(|| *self.first_expiries.entry(queue.clone()).or_insert(cx.ran))
+            .then(|| {
+                let run = self.expiry_runs.entry(queue.clone()).or_default();
+                run.extend(&facts, cx.ran)
+            })
             .filter(|first| keeps_expiring(&facts, cx.ran.saturating_sub(*first)));
         if expiring_since.is_some() {
             let stall = self.by_queue.entry(queue.clone()).or_default();
@@ -210,7 +215,7 @@ impl Stalls {
     /// a message successfully or is deleted.
     pub(super) fn end(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
         self.streaks.remove(queue);
-        self.first_expiries.remove(queue);
+        self.expiry_runs.remove(queue);
         if let Some(stall) = self.by_queue.remove(queue) {
             self.newly_expired.remove(queue);
             cx.losses.forget_expiries(queue);
@@ -219,7 +224,7 @@ impl Stalls {
     }
 }
 
-fn has_consumers(cx: &Context, entry: &QueueEntry) -> bool {
+pub(super) fn has_consumers(cx: &Context, entry: &QueueEntry) -> bool {
     cx.consumed.contains(entry) && !entry.name.is_reserved()
 }
 
@@ -238,10 +243,13 @@ fn may_be_drained(cx: &Context, entry: &QueueEntry) -> bool {
 /// a dead-letter exchange.
 fn is_delay_queue(cx: &Context, entry: &QueueEntry) -> bool {
     // A queue qualifies if it has a dead-letter exchange and no handler, and an operator has not
-    // paused or disabled it.
+    // paused or disabled it. With `x-message-ttl`, it must also never have had a consumer.
     let has_exchange = |state: &QueueState| {
         let declaration = state.declaration();
-        declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
+        declaration.is_some_and(|it| {
+            it.arguments.dead_letter_exchange.is_some()
+                && (it.arguments.message_ttl.is_none() || !cx.consumed.contains(entry))
+        })
     };
     let state = cx.shared.queue_state(&entry.name);
     entry.attributes.process.is_none()

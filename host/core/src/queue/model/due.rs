@@ -36,6 +36,7 @@ impl Model {
     fn over(&self, queue: &QueueName, sequence: Sequence, now: Timestamp) -> Over {
         let entry = self.queues[queue].entry(sequence);
         match entry.location {
+            Location::Leased { .. } if entry.has_expired(now) => Over::LeaseAndExpiry,
             _ if entry.has_expired(now) => Over::Expiry,
             Location::Waiting(wait, _) => Over::Wait(wait),
             Location::Leased { .. } => Over::Lease,

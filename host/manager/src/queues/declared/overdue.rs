@@ -227,6 +227,7 @@ impl ManagerState {
                     queue: queue.name.clone(),
                     message,
                     what: DueWhat::Expiry,
+                    was_leased: false,
                 });
             }
         }

@@ -149,10 +149,9 @@ fn a_redriven_message_with_a_new_id_raises_an_alarm_when_it_is_pushed_out() {
 #[test]
 fn a_redrive_with_a_new_id_raises_no_alarm_when_the_backlog_expires() {
     let mut rig = Rig::new();
-    declare(&mut rig, "q", &[]);
-    rig.define("q", &[("default-expiry", "20s")]);
-    rig.put("q", "older");
-    let header = rig.browse("q")[0].message.header.clone();
+    rig.define("other", &[("trigger", "none")]);
+    rig.put("other", "older");
+    let header = rig.browse("other")[0].message.header.clone();
     let reason = DeadLetterReason::Undeliverable;
     let letter = ExportedLetter {
         id: header.id,
@@ -171,6 +170,9 @@ fn a_redrive_with_a_new_id_raises_no_alarm_when_the_backlog_expires() {
     let imported = rig.ask(api.import(&dead, vec![letter], "", None, &all));
     assert_eq!(imported.expect("an import").imported, 1);
     let old_id = rig.browse("oncue.dead-letter")[0].message.header.id;
+    // The queue has no priorities, so the redrive must replace the message.
+    declare(&mut rig, "q", &[]);
+    rig.define("q", &[("default-expiry", "20s")]);
     rig.put("q", "backlog");
     rig.advance(10_000);
     assert_eq!(redrive(&mut rig), (1, 0));

@@ -122,6 +122,18 @@ fn a_drained_backout_queue_does_not_hide_that_every_message_fails() {
 }
 
 #[test]
+fn a_burst_of_failures_with_drained_dead_letters_raises_an_alarm_for_a_while() {
+    let mut rig = with_backout_queue();
+    rig.put_all(vec![plain("source", "m"); 20]).unwrap();
+    fail_all(&mut rig, reject);
+    consume(&mut rig);
+    pass(&mut rig, 9, &mut |_| {});
+    assert!(rig.alarm("queue-failing").is_some());
+    pass(&mut rig, STEPS, &mut |_| {});
+    assert!(rig.alarm("queue-failing").is_none());
+}
+
+#[test]
 fn single_dead_letters_in_a_backout_queue_raise_only_their_own_alarm() {
     let mut rig = with_backout_queue();
     reject_one(&mut rig);

@@ -228,3 +228,37 @@ fn expiry_does_not_hide_that_a_triggered_queue_has_no_process() {
         rig.define("q", &[NO_TRIGGER]);
     });
 }
+
+#[test]
+fn a_message_that_expires_during_its_first_lease_is_logged() {
+    let lines = logged("deleted messages that expired", || {
+        let mut rig = Rig::new();
+        rig.define("q", &[NO_TRIGGER, EXPIRES]);
+        rig.put("q", "m");
+        assert_eq!(get(&mut rig).len(), 1);
+        rig.advance(3_600_000);
+        assert_eq!(rig.depth("q"), 0);
+    });
+    assert_eq!(lines.len(), 1);
+}
+
+#[test]
+fn without_alarm_oldest_a_running_task_must_stall_before_expiries_are_logged() {
+    for (steps, is_logged) in [(1, false), (STEPS, true)] {
+        let lines = logged("deleted messages that expired", || {
+            let mut rig = served(&[EXPIRES, ("alarm-oldest", "never")]);
+            pass(&mut rig, steps, &mut put_and_expire);
+        });
+        assert_eq!(!lines.is_empty(), is_logged, "{steps}");
+    }
+}
+
+#[test]
+fn two_expiries_that_are_days_apart_raise_no_alarm() {
+    let mut rig = served(&[EXPIRES, ("trigger-priority", "5")]);
+    put_and_expire(&mut rig);
+    rig.advance(4 * 86_400_000);
+    put_and_expire(&mut rig);
+    pass(&mut rig, STEPS, &mut |_| {});
+    assert_eq!(alarms_raised(&rig), 0);
+}

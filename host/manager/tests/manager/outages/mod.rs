@@ -4,6 +4,7 @@
 
 mod consumers;
 mod dead_letters;
+mod declared;
 mod expiry;
 mod handlers;
 mod host;

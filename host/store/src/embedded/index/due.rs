@@ -61,12 +61,14 @@ impl Index {
                 Location::Leased { .. } if !expired => DueWhat::Lease,
                 _ => DueWhat::Expiry,
             };
+            let was_leased = matches!(placement.location, Location::Leased { .. });
             self.hold(engine, owner, info, placement)?;
             let queue = self.queue(number).name.clone();
             claimed.push(Due {
                 queue,
                 message,
                 what,
+                was_leased,
             });
         }
         match fault {
