@@ -9,6 +9,7 @@ use oncue_core::declared::Declaration;
 use oncue_core::definition::Origin;
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
+use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::Recovered;
 
@@ -18,12 +19,18 @@ use crate::queues::QueueState;
 
 const ROW_PREFIX: &str = "consumed/";
 
+/// How long after a consumer's last request a new stall on a retry queue is still attributed to it.
+const CONSUMER_LINGER: Millis = 60_000;
+
 /// The queues that external consumers have used.
 #[derive(Default)]
 pub(crate) struct ConsumedQueues {
     known: BTreeSet<QueueName>,
     /// The queues that have had a consumer, but are not yet marked as such in the store.
     unsaved: BTreeSet<QueueName>,
+    /// The retry queues that have a working consumer, or had one when their stall began. The stored
+    /// mark does not show this, because a single get by an operator sets it for good.
+    served: BTreeSet<QueueName>,
 }
 
 impl ConsumedQueues {
@@ -31,7 +38,7 @@ impl ConsumedQueues {
         let rows = host_rows::<QueueName>(recovered, ROW_PREFIX);
         Self {
             known: rows.map(|(queue, _, _)| queue).collect(),
-            unsaved: BTreeSet::new(),
+            ..Self::default()
         }
     }
 
@@ -44,13 +51,36 @@ impl ConsumedQueues {
     /// until they expire or are pushed out.
     ///
     /// A process, a past or present consumer, or an explicit `alarm-oldest` shows that the messages
-    /// are meant to be processed.
+    /// are meant to be processed. On a retry queue, only a working consumer counts.
     pub(super) fn may_wait(&self, entry: &QueueEntry, declaration: Option<&Declaration>) -> bool {
         declaration.is_some_and(|it| it.arguments.discards_waiting_messages())
             && entry.attributes.process.is_none()
-            && entry.counts.leased == 0
-            && !self.contains(entry)
+            && match declaration.is_some_and(is_retry_queue) {
+                true => !self.served.contains(&entry.name),
+                false => entry.counts.leased == 0 && !self.contains(entry),
+            }
             && entry.definition.origin("alarm-oldest") == Origin::Default
+    }
+
+    /// Returns whether a retry queue has a working consumer, or had one when its stall began.
+    pub(super) fn is_served(&self, entry: &QueueEntry, is_stalled: bool, now: Timestamp) -> bool {
+        self.served.contains(&entry.name) && (is_stalled || is_in_use(entry, now))
+    }
+
+    /// Updates whether a retry queue is served. Set `is_working` if a consumer is subscribed, or
+    /// has completed a message since the last call.
+    pub(super) fn observe_retry_queue(
+        &mut self,
+        entry: &QueueEntry,
+        is_working: bool,
+        is_stalled: bool,
+        now: Timestamp,
+    ) {
+        if is_working && is_in_use(entry, now) {
+            self.served.insert(entry.name.clone());
+        } else if !self.is_served(entry, is_stalled, now) {
+            self.served.remove(&entry.name);
+        }
     }
 
     /// Remembers the queue if a consumer has used it since the host started. Alarms use this to
@@ -92,6 +122,7 @@ impl ConsumedQueues {
     pub(super) fn forget(&mut self, queue: &QueueName) {
         self.known.remove(queue);
         self.unsaved.remove(queue);
+        self.served.remove(queue);
     }
 }
 
@@ -104,6 +135,18 @@ pub(crate) fn consumed_row(queue: &QueueName) -> RecordChange {
 pub(super) fn has_consumed_row(unit: &Unit, queue: &QueueName) -> bool {
     let mut names = unit.records.iter().map(|it| it.name.as_str());
     names.any(|name| name.strip_prefix(ROW_PREFIX) == Some(queue.as_str()))
+}
+
+/// Returns whether all messages of the queue expire to a dead-letter exchange.
+pub(super) fn is_retry_queue(declaration: &Declaration) -> bool {
+    let arguments = &declaration.arguments;
+    arguments.message_ttl.is_some() && arguments.dead_letter_exchange.is_some()
+}
+
+fn is_in_use(entry: &QueueEntry, now: Timestamp) -> bool {
+    entry.waiting_inputs > 0
+        || entry.counts.leased > 0
+        || (entry.last_input_closed).is_some_and(|time| now.since(time) < CONSUMER_LINGER)
 }
 
 fn is_used_in_this_run(entry: &QueueEntry) -> bool {

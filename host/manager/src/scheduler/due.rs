@@ -14,7 +14,7 @@ use super::catalog::Catalog;
 use super::context::Context;
 use super::expiry_log::ExpiryLog;
 use super::expiry_scans::ExpiryScans;
-use super::progress_alarms::{Stalls, has_consumers};
+use super::progress_alarms::Stalls;
 use crate::observe::metrics::By;
 use crate::observe::traces::Span;
 use crate::observe::traces::consumer::ConsumerAction;
@@ -186,7 +186,7 @@ impl DueMessages {
                         disposition,
                     };
                 }
-                note_expiry(cx, stalls, self.scans, &queue, &message, due.was_leased);
+                note_expiry(cx, stalls, &queue, &message, due.was_leased);
                 let maybe_in_flight = due.was_leased || self.scans.may_have_missed(&message);
                 self.log.note(cx, stalls, &queue, &message, maybe_in_flight);
                 cx.shared.metrics.expired.add(1);
@@ -231,26 +231,21 @@ impl DueMessages {
 
 /// Records that a message has expired, so that alarms can detect a failing or stalled queue.
 ///
-/// If a consumer or task was holding the message, the expiry is also reported as a processing
-/// failure.
+/// If the message was leased, the expiry is also reported as a processing failure.
 fn note_expiry(
     cx: &Context,
     stalls: &mut Stalls,
-    scans: ExpiryScans,
     queue: &QueueName,
     message: &Message,
     was_leased: bool,
 ) {
-    let was_returned = scans.missed(message)
-        && (cx.catalog.queues.get(queue))
-            .is_some_and(|entry| entry.attributes.process.is_some() || has_consumers(cx, entry));
     if was_leased && let Some(state) = cx.shared.queue_state(queue) {
         let ids = std::iter::once(message.header.id);
         cx.shared
             .attempt_failed(&state, &Trouble::LeaseExpired, ids, None);
     }
     let has_failed = message.attempts.backout_count > 0 || message.attempts.interrupted_count > 0;
-    if (was_leased || was_returned || has_failed) && message.dead_letter.is_none() {
+    if (was_leased || has_failed) && message.dead_letter.is_none() {
         stalls.failed_message_expired(cx.ran, queue);
     }
     stalls.message_expired(cx, queue, message.attempts.deferred_since.is_some());

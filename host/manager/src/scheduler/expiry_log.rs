@@ -32,8 +32,8 @@ impl Expiries {
         let Self { count, ids } = self;
         if count > 0 {
             tracing::warn!(%queue, count, ?ids, "deleted messages that expired after a redrive, a \
-                 resend, a failed attempt or a deferral, while in flight, or while their queue \
-                 was held or was not being processed");
+                 resend, a failed attempt or a deferral, while in flight or on their way to the \
+                 queue, or while their queue was held or was not being processed");
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Infers that a message expired while it was in flight.
 //!
 //! The store suspends the timer of a message that a task, an AMQP consumer or a channel holds. If a
-//! complete scan of the timers missed an expired message, the message was therefore in flight. This
-//! covers every way of returning a message, and adds no cost to a delivery.
+//! complete scan of the timers missed an expired message, the message was therefore in flight, or
+//! it reached the queue after its expiry, as a forwarded copy can. The two cases look the same, so
+//! the result is used only for the log, and never for an alarm.
 
 use oncue_core::message::Message;
 use oncue_core::time::{Millis, Timestamp};
@@ -28,7 +29,7 @@ impl ExpiryScans {
     }
 
     /// Returns whether `message` had already expired at the last complete scan.
-    pub(super) fn missed(self, message: &Message) -> bool {
+    fn missed(self, message: &Message) -> bool {
         let header = &message.header;
         (header.expires).is_some_and(|expires| self.missed_expiry(header.put_time, expires))
     }

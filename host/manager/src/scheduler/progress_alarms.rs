@@ -16,6 +16,7 @@ use oncue_core::time::{Millis, Timestamp};
 
 use super::catalog::Catalog;
 use super::channels::ChannelTable;
+use super::consumed::is_retry_queue;
 use super::context::Context;
 use super::dead_letter_alarms::DeadLetterAlarms;
 use crate::queues::QueueState;
@@ -78,6 +79,12 @@ impl Stalls {
         let entry = cx.catalog.queues.get(queue);
         if let Some(entry) = entry {
             cx.consumed.observe(entry, state);
+            if state.declaration().is_some_and(is_retry_queue) {
+                let is_working = has_succeeded || cx.shared.consumers.count(queue) > 0;
+                let is_stalled = !has_succeeded && self.by_queue.contains_key(queue);
+                cx.consumed
+                    .observe_retry_queue(entry, is_working, is_stalled, now);
+            }
         }
         let Some(entry) = entry.filter(|_| !has_succeeded) else {
             return self.end(cx, queue, now);
@@ -159,7 +166,7 @@ impl Stalls {
             let stall = self.by_queue.entry(queue.clone()).or_default();
             stall.expiring_since = expiring_since;
         }
-        if !is_delay_queue(cx, entry)
+        if !is_delay_queue(cx, entry, self.by_queue.contains_key(queue))
             && (was_deferred
                 || expiring_since.is_some()
                 || is_missed(&facts, is_awaited(entry), now))
@@ -224,7 +231,7 @@ impl Stalls {
     }
 }
 
-pub(super) fn has_consumers(cx: &Context, entry: &QueueEntry) -> bool {
+fn has_consumers(cx: &Context, entry: &QueueEntry) -> bool {
     cx.consumed.contains(entry) && !entry.name.is_reserved()
 }
 
@@ -241,14 +248,17 @@ fn may_be_drained(cx: &Context, entry: &QueueEntry) -> bool {
 
 /// Returns whether a queue appears to be an AMQP delay queue, whose messages are meant to expire to
 /// a dead-letter exchange.
-fn is_delay_queue(cx: &Context, entry: &QueueEntry) -> bool {
+fn is_delay_queue(cx: &Context, entry: &QueueEntry, is_stalled: bool) -> bool {
     // A queue qualifies if it has a dead-letter exchange and no handler, and an operator has not
-    // paused or disabled it. With `x-message-ttl`, it must also never have had a consumer.
+    // paused or disabled it. With `x-message-ttl`, it must also have no working consumer.
+    let is_served = || {
+        cx.shared.consumers.count(&entry.name) > 0
+            || cx.consumed.is_served(entry, is_stalled, cx.shared.now())
+    };
     let has_exchange = |state: &QueueState| {
         let declaration = state.declaration();
         declaration.is_some_and(|it| {
-            it.arguments.dead_letter_exchange.is_some()
-                && (it.arguments.message_ttl.is_none() || !cx.consumed.contains(entry))
+            it.arguments.dead_letter_exchange.is_some() && !(is_retry_queue(it) && is_served())
         })
     };
     let state = cx.shared.queue_state(&entry.name);

@@ -170,8 +170,8 @@ fn a_redrive_with_a_new_id_raises_no_alarm_when_the_backlog_expires() {
     let imported = rig.ask(api.import(&dead, vec![letter], "", None, &all));
     assert_eq!(imported.expect("an import").imported, 1);
     let old_id = rig.browse("oncue.dead-letter")[0].message.header.id;
-    // The queue has no priorities, so the redrive must replace the message.
-    declare(&mut rig, "q", &[]);
+    // The queue has another scale of priorities, so the redrive must replace the message.
+    declare(&mut rig, "q", &[("x-max-priority", Integer(255))]);
     rig.define("q", &[("default-expiry", "20s")]);
     rig.put("q", "backlog");
     rig.advance(10_000);

@@ -2,7 +2,7 @@
 
 use oncue_core::declared::ArgumentValue::{self, Integer, Text};
 
-use super::consumers::consume;
+use super::consumers::{consume, get};
 use super::{STEPS, pass};
 use crate::declared::declare;
 use crate::rig::Rig;
@@ -54,6 +54,25 @@ fn a_delay_queue_or_buffer_that_never_had_a_consumer_raises_no_alarm() {
         keep_putting(&mut rig);
         for alarm in ["no-progress", "oldest-waiting"] {
             assert!(rig.alarm(alarm).is_none(), "{alarm}: {arguments:?}");
+        }
+    }
+}
+
+#[test]
+fn an_inspected_retry_queue_raises_no_alarm() {
+    for is_removed in [false, true] {
+        let mut rig = declared(DISCARDING[3]);
+        rig.put("q", "first");
+        let (handle, token) = (rig.handle.clone(), get(&mut rig)[0].token);
+        if is_removed {
+            rig.ask(handle.leases().ack(token)).unwrap();
+            pass(&mut rig, STEPS, &mut |_| {});
+        } else {
+            rig.ask(handle.leases().nack(token, None, None)).unwrap();
+        }
+        keep_putting(&mut rig);
+        for alarm in ["no-progress", "oldest-waiting"] {
+            assert!(rig.alarm(alarm).is_none(), "{alarm}: {is_removed}");
         }
     }
 }
