@@ -13,8 +13,8 @@ use tokio::sync::watch;
 
 use crate::socket::{CLOSE_TIME, Socket};
 
-const WARNING: &str = "an AMQP connection ended before its client confirmed the close, so its \
-    last no-ack deliveries may be lost; use manual acknowledgements";
+const WARNING: &str = "an AMQP connection ended before its client confirmed the close, so \
+    no-ack deliveries may be lost if the client had not read them yet; use manual acknowledgements";
 
 /// A guard for the end of a connection that has had `no-ack` deliveries. It delays the server's
 /// shutdown while the connection closes.

@@ -125,8 +125,6 @@ impl Connection<'_> {
             error
         });
         let is_requested = matches!(ending, Ending::Requested(_));
-        // A follower that stops waits for its client's answer, and logs its own warning.
-        let is_orderly = is_requested && !matches!(end, End::Lost);
         let mut outcome = None;
         let last_frame = match ending {
             Ending::Requested(_) => tokio::select! {
@@ -152,7 +150,8 @@ impl Connection<'_> {
         output.close(last_frame.as_deref().unwrap_or_default());
         output.take(&mut socket.unwritten);
         client.is_gone.send_replace(true);
-        let is_broken = !is_orderly && (is_requested || last_frame.is_none());
+        // A follower that requests the close logs its own warning.
+        let is_broken = !is_requested && last_frame.is_none();
         match last_frame {
             Some(_) if !is_requested && client.has_no_ack_deliveries.load(Relaxed) => {
                 server.drain(address).close(socket).await;
