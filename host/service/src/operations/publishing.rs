@@ -39,7 +39,8 @@ impl Exchanges<'_> {
     /// message is not published until the transaction commits. A denial is written to the audit
     /// log.
     pub fn stage(self, publish: Publish) -> Result<Routed> {
-        let admitted = self.admit_publish(publish, Session::audit_publish);
+        // Only the commit checks the idempotency key, so that a mismatch is counted once.
+        let admitted = self.route_publish(publish, Session::audit_publish);
         let mut routed = admitted.map_err(|error| self.redact(error))?;
         let pinned = self.handle().exchanges().pin_destinations(&mut routed);
         pinned.map_err(|error| self.redact(error))?;
@@ -53,6 +54,7 @@ impl Exchanges<'_> {
         // `stage` checked them.
         self.check_publish(routed.publish(), Session::audit_publish)
             .and_then(|()| self.check_copies(routed, Session::audit_publish))
+            .and_then(|()| self.check_idempotency_key(routed, Session::audit_publish))
             .map_err(|error| self.redact(error))
     }
 
@@ -74,9 +76,21 @@ impl Exchanges<'_> {
 }
 
 impl Session {
+    /// Calls [`Self::route_publish`], and then [`Self::check_idempotency_key`].
+    fn admit_publish(
+        &self,
+        publish: Publish,
+        failed: impl Fn(&Self, &str, Code),
+    ) -> Result<Routed> {
+        let routed = self.route_publish(publish, &failed)?;
+        self.check_idempotency_key(&routed, failed)?;
+        Ok(routed)
+    }
+
     /// Routes a message and checks the caller's rights. If a check fails, `failed` is called with
     /// the name of the exchange or queue.
-    fn admit_publish(
+    #[inline]
+    fn route_publish(
         &self,
         publish: Publish,
         failed: impl Fn(&Self, &str, Code),
@@ -103,8 +117,7 @@ impl Session {
         Ok(())
     }
 
-    /// Checks that the client may publish to each destination queue of `routed`, and has not reused
-    /// the message's idempotency key too often.
+    /// Checks that the client may publish to each destination queue of `routed`.
     ///
     /// On failure, calls `failed` with the destination's name and the error code.
     #[inline]
@@ -130,6 +143,17 @@ impl Session {
                     .inspect_err(|it| failed(self, queue.as_str(), it.code))?;
             }
         }
+        Ok(())
+    }
+
+    /// Checks that the client has not reused the message's idempotency key too often, and counts a
+    /// mismatch. On failure, calls `failed` with the destination's name and the error code.
+    #[inline]
+    fn check_idempotency_key(
+        &self,
+        routed: &Routed,
+        failed: impl Fn(&Self, &str, Code),
+    ) -> Result<()> {
         if let Some(key) = &routed.publish().options.idempotency_key {
             self.check_key_reuse_of_copies(routed, key)
                 .inspect_err(|it| failed(self, destination(routed.publish()), it.code))?;
