@@ -33,10 +33,9 @@ function readClock(): number {
   return Number(now()) / NANOSECONDS_PER_MILLISECOND;
 }
 
-/** Returns milliseconds on a clock that never goes back and is never behind a fired timer. */
+/** Returns milliseconds on a monotonic clock that is never behind a fired timer. */
 export function elapsed(): number {
-  scheduler.catchUp();
-  return readClock();
+  return scheduler.lead() + readClock();
 }
 
 /** Converts milliseconds to a duration of WASI. */
@@ -80,9 +79,14 @@ class Scheduler {
   }
 
   /**
-   * Waits until a timer that fired early is due. Called before the handler calls the host, reads a
-   * clock or sets a timer, so that it cannot observe the early firing.
+   * Returns the milliseconds until a timer that fired early is due. The clocks add them, so that
+   * the timer's callback sees its due time without delaying the commit.
    */
+  lead(): number {
+    return this.#firedEarly ? timeUntil(this.#firedEarly) : 0;
+  }
+
+  /** Waits until a timer that fired early is due, so that it has no effect on the host before. */
   catchUp(): void {
     if (!this.#firedEarly) return;
     try {
@@ -142,10 +146,7 @@ const setter =
 const clear = (id: number): void => void scheduler.timers.delete(Number(id));
 
 const wallClock = Date.now;
-Date.now = (): number => {
-  scheduler.catchUp();
-  return wallClock();
-};
+Date.now = (): number => Math.ceil(scheduler.lead()) + wallClock();
 
 Object.assign(globalThis, {
   clearInterval: clear,

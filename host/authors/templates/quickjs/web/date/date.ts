@@ -25,8 +25,8 @@ function toPrimitive(value: unknown): unknown {
 }
 
 function ParsingDate(...parts: unknown[]): unknown {
-  if (!new.target || parts.length === 0) scheduler?.catchUp();
-  if (!new.target) return NativeDate();
+  if (!new.target) return new Date().toString();
+  if (parts.length === 0 && scheduler?.lead()) parts.push(Date.now());
   if (parts.length === 1) {
     const value = toPrimitive(parts[0]);
     parts[0] = typeof value === "string" ? parse(value) : value;
