@@ -97,8 +97,8 @@ impl Import {
                 not have its exact value; have the client create this binding";
             return Err(reason.to_owned());
         }
-        // RabbitMQ exports both an argument without a value and this text as "undefined". It exports
-        // a decimal as SCALE.DIGITS, so 19.99 cannot be told from the float 2.1999.
+        // RabbitMQ exports both an argument without a value and this text as "undefined". It
+        // exports a decimal as SCALE.DIGITS, so 19.99 cannot be told from the float 2.1999.
         let is_exact = |it: &Raw| *it != Raw::text("undefined") && !matches!(it, Raw::Float(_));
         let exact = |value: &Raw| Argument::of_raw(value).filter(|_| is_exact(value));
         let arguments = fields(entry, "arguments").iter();
