@@ -1,5 +1,8 @@
 // The parts of WASI and of untyped packages that the kit's runtime uses.
 
+/** The version of componentize-qjs, which bundle.js defines. */
+declare const ONCUE_BINDING: string;
+
 declare module "wasi:clocks/monotonic-clock@0.2.12" {
   import type { Pollable } from "stub:io/poll@0.2.11";
 

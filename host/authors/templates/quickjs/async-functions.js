@@ -13,13 +13,19 @@ const PROTOTYPES = Function(`return {
 const TOKENS = /\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\[^]|(?!\1)[^\\])*\1|=>|[()[\]{}]/g;
 const REWRITTEN_BODY = /^(?:=>|\{\s*(?:"use strict";\s*)?return)\s*(__async(?:Generator)?)\(/;
 
-/** Returns the prototype that a function had before it was rewritten, or null if it was not. */
+/**
+ * Returns the prototype that a function had before it was rewritten, or null if it was not.
+ * @param {string} source
+ * @returns {object | null}
+ */
 function prototypeInSource(source) {
   if (!source.includes("__async")) return null;
   let depth = 0;
   for (const { 0: token, index } of source.matchAll(TOKENS)) {
     if (depth === 0 && (token === "=>" || token === "{")) {
-      return PROTOTYPES[REWRITTEN_BODY.exec(source.slice(index))?.[1]] ?? null;
+      return (
+        PROTOTYPES[/** @type {string} */ (REWRITTEN_BODY.exec(source.slice(index))?.[1])] ?? null
+      );
     }
     if ("([{".includes(token)) depth++;
     if (")]}".includes(token)) depth--;
@@ -31,6 +37,10 @@ const known = new WeakMap();
 /** The target of each bound function or proxy, which has no source of its own. */
 const targets = new WeakMap();
 
+/**
+ * @param {unknown} value
+ * @returns {Record<PropertyKey, unknown> | null}
+ */
 function asyncPrototypeOf(value) {
   if (typeof value !== "function") return null;
   if (targets.has(value)) return asyncPrototypeOf(targets.get(value));
@@ -44,6 +54,11 @@ Function.prototype.bind = function (...values) {
   return bound;
 };
 
+/**
+ * @template {object} T
+ * @param {T} proxy
+ * @param {object} target
+ */
 function noteProxy(proxy, target) {
   if (typeof target === "function") targets.set(proxy, target);
   return proxy;
@@ -61,14 +76,14 @@ globalThis.Proxy = new Proxy(Proxy, {
 
 for (const owner of [Object, Reflect]) {
   const plain = owner.getPrototypeOf;
-  owner.getPrototypeOf = (value) => {
+  owner.getPrototypeOf = (/** @type {object} */ value) => {
     const prototype = plain(value);
     return prototype === Function.prototype ? (asyncPrototypeOf(value) ?? prototype) : prototype;
   };
 }
 
 for (const key of ["constructor", Symbol.toStringTag]) {
-  const plain = Function.prototype[key];
+  const plain = Function.prototype[/** @type {keyof Function} */ (key)];
   Object.defineProperty(Function.prototype, key, {
     configurable: true,
     get() {
@@ -82,8 +97,10 @@ for (const key of ["constructor", Symbol.toStringTag]) {
 }
 
 // The engine's own constructor makes functions that use the engine's promises.
+/** @param {string[]} parts */
 function AsyncFunction(...parts) {
   const plain = Function(...parts);
+  /** @type {(this: unknown, ...values: unknown[]) => Promise<unknown>} */
   return async function (...values) {
     return plain.apply(this, values);
   };
@@ -93,6 +110,7 @@ Object.defineProperty(PROTOTYPES.__async, "constructor", { value: AsyncFunction 
 
 for (const prototype of Object.values(PROTOTYPES)) {
   Object.defineProperty(prototype.constructor, Symbol.hasInstance, {
-    value: (it) => typeof it === "function" && Object.getPrototypeOf(it) === prototype,
+    value: (/** @type {unknown} */ it) =>
+      typeof it === "function" && Object.getPrototypeOf(it) === prototype,
   });
 }
