@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn only_the_fullest_queues_are_named() {
         let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
-        let summary = summarise(names.into_iter().zip(1..)).unwrap();
+        let summary = summarise(names.into_iter().zip(1..)).expect("a summary");
         let start = "78 non-persistent messages (12 on queue \"l\", 11 on";
         assert!(summary.starts_with(start), "{summary}");
         let end = "3 on queue \"c\", 3 on other queues)";
