@@ -31,11 +31,11 @@ GRANTS = {
 
 
 @contextmanager
-def host_with_token(binary: Path) -> Iterator[Host]:
+def host_with_token(binary: Path, *more_grants: str) -> Iterator[Host]:
     with servers.directory() as home:
         create = [str(binary.resolve()), "token", "create", "shop", "--role", "application"]
         create += [f"--{right}={pattern}" for pattern, rights in GRANTS.items() for right in rights]
-        create += ["--data-dir", str(home / "data")]
+        create += [*more_grants, "--data-dir", str(home / "data")]
         token = subprocess.run(create, capture_output=True, check=True, text=True).stdout
         with Host(binary, home) as host:
             host.password = token.strip()
@@ -79,7 +79,8 @@ def build_plugin(binary: Path, home: Path) -> Path:
 def run_with_plugin(options: Options) -> str:
     with servers.directory() as home:
         component = build_plugin(options.binary, home)
-        with host_with_token(options.binary) as host, worker(host, home):
+        starting = host_with_token(options.binary, "--browse=oncue.dead-letter")
+        with starting as host, worker(host, home):
             python(host, home / "caller.log", "caller.py", "with-worker").finish()
             with python(host, home / "caller.log", "caller.py", "hand-over") as caller:
                 caller.wait_for("invoices are waiting")

@@ -155,7 +155,8 @@ class Host(Broker):
         """Returns the status and the JSON of an HTTP request. The JSON of an error is None."""
         connection = http.client.HTTPConnection("127.0.0.1", self.http_port, timeout=TIMEOUT)
         try:
-            connection.request("GET", path)
+            token = {} if self.password == "guest" else {"Authorization": f"Bearer {self.password}"}
+            connection.request("GET", path, headers=token)
             response = connection.getresponse()
             is_json = response.status == 200 and path.startswith("/v1")
             return response.status, json.load(response) if is_json else None
