@@ -163,6 +163,10 @@ pub struct Progress {
     /// this flag is false, the sender need not search for blocked groups.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_set_aside: bool,
+    /// The highest confirmed batch number that a reset has abandoned, because the receiver had gone
+    /// back to an earlier batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub abandoned: Option<u64>,
 }
 
 /// Whether a channel's sender and receiver agree on which batch of messages was delivered last.
@@ -217,6 +221,16 @@ impl Progress {
         cause == StopCause::SenderRestored || (!is_known && last.number >= self.confirmed.number)
     }
 
+    /// Returns the number of the next batch.
+    ///
+    /// Numbers never go back, even if the receiver did. Otherwise an older copy of the sender would
+    /// take a later batch for one of its own, and would not know that its backlog had been sent.
+    #[must_use]
+    pub fn next_number(&self) -> u64 {
+        let highest = self.confirmed.number.max(self.abandoned.unwrap_or(0));
+        highest.saturating_add(1)
+    }
+
     fn is_in_doubt(&self, position: Position) -> bool {
         self.in_doubt
             .as_ref()
@@ -235,6 +249,9 @@ impl Progress {
             receiver: theirs.origin,
         });
         if theirs.last != self.confirmed && !self.is_in_doubt(theirs.last) {
+            if theirs.last.number < self.confirmed.number {
+                self.abandoned = self.abandoned.max(Some(self.confirmed.number));
+            }
             self.confirmed = theirs.last;
             self.in_doubt = None;
         }

@@ -158,7 +158,7 @@ impl Sender<'_> {
         progress.in_doubt = (!next.is_empty()).then(|| InDoubt {
             position: Position {
                 origin: self.channel.origin(),
-                number: progress.confirmed.number.saturating_add(1),
+                number: progress.next_number(),
                 nonce: self.shared.random.secret() as u64,
             },
             members: next.iter().map(|message| message.header.id).collect(),

@@ -296,6 +296,24 @@ fn a_restored_receiver_does_not_hide_that_the_sender_is_behind() {
 }
 
 #[test]
+fn an_older_copy_of_the_sender_doubts_what_was_sent_after_the_receiver_went_back() {
+    let (mut paris, berlin) = pair();
+    let (mut berlin, mut older) = berlin.fork();
+    paris.order("one", &mut berlin);
+    paris.order("two", &mut berlin);
+    paris.rig.put("orders@berlin", "three");
+    let (mut paris, mut copy) = paris.fork();
+    paris.send_to(&mut older);
+    paris.reset(Resend);
+    paris.send_to(&mut older);
+    copy.send_to(&mut older);
+    assert_stopped(&mut copy, "sender-behind", "before this host started");
+    assert_eq!(copy.reset(SetAside), 1);
+    copy.send_to(&mut older);
+    assert_eq!(older.rig.bodies("orders"), ["three"]);
+}
+
+#[test]
 fn a_comparison_that_the_host_held_back_is_made_when_it_resumes() {
     let (mut paris, mut berlin) = pair();
     paris.order("one", &mut berlin);
