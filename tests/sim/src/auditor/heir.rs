@@ -32,6 +32,15 @@ impl Auditor {
         fitting.unwrap_or_else(|| with(0))
     }
 
+    /// Adds the handler calls that a `later` owner has made. A host that was deposed before it
+    /// started may find them in that owner's list of in-flight messages.
+    pub(crate) fn learn_calls(&mut self, later: &Self) {
+        for (sequence, (_, calls)) in &mut self.letters {
+            let theirs = later.letters.get(sequence).map_or(0, |(_, calls)| *calls);
+            *calls = theirs.max(*calls);
+        }
+    }
+
     /// The host may have lost the store, so calls that fail under its tasks need not be charged.
     pub(crate) fn lease_lapses(&mut self) {
         self.process.refusals += 1;

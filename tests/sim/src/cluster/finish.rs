@@ -164,12 +164,9 @@ impl Cluster {
         if self.chance.bool() {
             self.cause(Fault::Handover { to: cold });
             let serves = |it: &Self| it.nodes[cold].serving().is_some();
-            return self.expect(
-                Promise::Service,
-                "the successor serves",
-                HANDOVER_BOUND,
-                serves,
-            );
+            // The owner waits for its maintenance thread, whose last statement may have been lost.
+            let bound = HANDOVER_BOUND + self.common.server.lock().wait_for_lost();
+            return self.expect(Promise::Service, "the successor serves", bound, serves);
         }
         for other in (0..HOSTS).filter(|host| *host != cold) {
             self.harm(Whom::Host(other), Harm::End(End::PowerCut, STORE_LEASE));

@@ -45,6 +45,9 @@ impl Succession {
         let unanswered = witness.map_or(Vec::new(), |witness| witness.unanswered());
         let last = before.map_or(&self.judge, |(_, turn)| &turn.auditor);
         let mut heir = last.lock().heir(&unanswered, &found);
+        for (_, later) in self.turns.range(epoch..) {
+            heir.learn_calls(&later.auditor.lock());
+        }
         if witness.is_some() {
             heir.reach("deposed owner still runs");
         }

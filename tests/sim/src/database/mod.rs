@@ -60,6 +60,8 @@ pub(crate) struct Server {
     /// Counts crashes and failovers. Each breaks the lines.
     generation: u64,
     down_until: Millis,
+    /// The time by which every statement that lost its request or its response has timed out.
+    lost_until: Millis,
     /// Until then the standby confirms nothing; then it takes over.
     fails_over_at: Option<Millis>,
     /// The tables before each commit that it has not confirmed.
@@ -84,6 +86,7 @@ impl Server {
             under_way: Vec::new(),
             generation: 0,
             down_until: 0,
+            lost_until: 0,
             fails_over_at: None,
             unconfirmed: Vec::new(),
             replaced: None,
@@ -105,6 +108,7 @@ impl Server {
     ) -> Reply {
         let (now, reply) = (self.clock.ran(), Reply::default());
         if now < self.cut_off_until[host] {
+            self.note_lost();
             return reply;
         }
         if let Some((tables, until)) = &mut self.replaced
@@ -120,7 +124,10 @@ impl Server {
         }
         let mishap = self.spring_trap(host, statement, &reply);
         let delay = match mishap {
-            Some(Mishap::RequestLost) => return reply,
+            Some(Mishap::RequestLost) => {
+                self.note_lost();
+                return reply;
+            }
             Some(Mishap::Late(delay)) => delay,
             _ => self.latency(),
         };
@@ -196,6 +203,8 @@ impl Server {
             (Stage::Answered, mishap) => {
                 if mishap != Some(Mishap::AnswerLost) && self.cut_off_until[it.host] <= now {
                     it.reply.get_or_init(|| Ok(()));
+                } else {
+                    self.note_lost();
                 }
                 return;
             }
@@ -285,6 +294,15 @@ impl Server {
         self.traps.clear();
         self.sharing.slow_percent = 0;
         (self.full_until, self.down_until, self.cut_off_until) = (0, 0, [0; HOSTS]);
+    }
+
+    fn note_lost(&mut self) {
+        self.lost_until = self.clock.ran() + self.sharing.timeout;
+    }
+
+    /// Returns how much longer a host may wait for a lost statement.
+    pub(crate) fn wait_for_lost(&self) -> Millis {
+        self.lost_until.saturating_sub(self.clock.ran())
     }
 
     /// Whether the faults that have begun are over.
