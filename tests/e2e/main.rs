@@ -53,6 +53,7 @@ mod power_cuts;
 mod pressure;
 mod released_data;
 mod replay;
+mod replay_evidence;
 mod restart;
 mod restored_tokens;
 mod samples;

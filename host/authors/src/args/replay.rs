@@ -65,7 +65,8 @@ pub struct ReplayArgs {
 pub enum Verdict {
     /// The handler fails again with the same outcome and reason
     SameEnd,
-    /// The handler succeeds with the version or manifest given by --plugin or --manifest
+    /// The handler succeeds with the version or manifest given by --plugin or --manifest, provided
+    /// that its unchecked output is accepted
     Cured,
     /// The handler ends with a different outcome or reason
     OtherEnd,

@@ -12,11 +12,12 @@ use oncue_authors::handler_tests::replay;
 use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
+use oncue_core::outcome::Outcome;
 use oncue_core::printable::escape_json;
 use oncue_core::text::decode;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Context;
 use crate::client::Request;
@@ -26,6 +27,9 @@ pub(super) const IN_CASE: &str = "recording.json";
 
 /// The maximum size of a recording file, in bytes.
 const MAX_FILE: u64 = 256 << 20;
+
+/// The maximum number of message ids in the note about a task's other failures.
+const SHOWN_IDS: usize = 10;
 
 pub(super) fn run(context: &Context, args: &ReplayArgs) -> Result<(), Failure> {
     let source = args.source.to_string_lossy();
@@ -65,7 +69,49 @@ pub(super) fn run(context: &Context, args: &ReplayArgs) -> Result<(), Failure> {
         format!(".oncue/data/plugins-kept/{}.wasm", component.digest).into(),
         format!("{}/{}.wasm", config.text("plugins-dir"), component.plugin).into(),
     ];
-    replay::run(&context.screen, args, &recording, &on_host)
+    // The host may keep a recording for longer than the task's record.
+    let task = source
+        .parse::<u64>()
+        .ok()
+        .and_then(|_| context.client.ask(Request::get(&["tasks", &source])).ok());
+    let replayed: Vec<String> = recording
+        .failed_on
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    let note = task.and_then(|task| other_failures(&task, &replayed));
+    replay::run(&context.screen, args, &recording, &on_host, note)
+}
+
+/// Returns a note if the record `task` has failures on messages other than those in `replayed`.
+fn other_failures(task: &Value, replayed: &[String]) -> Option<String> {
+    let listed = task["messages"].as_array()?;
+    let has_failed = |message: &&Value| {
+        serde_json::from_value::<Outcome>(message["outcome"].clone())
+            .is_ok_and(|outcome| outcome.is_charged() || outcome == Outcome::Rejected)
+    };
+    let mut others: Vec<&str> = listed
+        .iter()
+        .filter(has_failed)
+        .filter_map(|message| message["id"].as_str())
+        .filter(|id| !replayed.iter().any(|own| own.as_str() == *id))
+        .collect();
+    others.sort_unstable();
+    others.dedup();
+    others.truncate(SHOWN_IDS);
+    let (id, failed) = (&task["id"], task["failed"].as_u64()?);
+    let (has, which) = if others.is_empty() {
+        // The record of a long task lists only its first messages, and `failed` also counts
+        // deferred messages.
+        let is_cut = task["committed"].as_u64()?.saturating_add(failed) > listed.len() as u64;
+        (is_cut && failed > replayed.len() as u64).then(|| ("may have", String::new()))?
+    } else {
+        ("has", format!(", including on {}", others.join(", ")))
+    };
+    Some(format!(
+        "task {id} {has} other failures that were not replayed{which}; replay each with: oncue \
+         replay {id} --message MESSAGE"
+    ))
 }
 
 /// Fetches a task's recording from the host as pretty-printed JSON.
@@ -140,6 +186,25 @@ pub(super) fn save(file: &Path, text: &str) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failures_that_were_not_replayed_are_named() {
+        let note = |first: &str, failed: u64| {
+            let messages = json!([
+                {"id": "a", "outcome": first},
+                {"id": "b", "outcome": "rejected"},
+            ]);
+            let committed = u64::from(first == "committed");
+            let task =
+                json!({"id": 7, "committed": committed, "failed": failed, "messages": messages});
+            other_failures(&task, &["b".to_owned()])
+        };
+        let text = note("trapped", 2).unwrap();
+        assert!(text.contains("not replayed, including on a;"), "{text}");
+        assert!(text.ends_with("oncue replay 7 --message MESSAGE"), "{text}");
+        assert_eq!(note("committed", 1), None);
+        assert!(note("committed", 2).unwrap().contains("may have"));
+    }
 
     #[test]
     fn a_denied_recording_names_both_rights() {

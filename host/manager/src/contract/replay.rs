@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use oncue_core::code::Code;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
-use oncue_core::sql::SqlAction;
+use oncue_core::sql::{SqlAction, SqlError};
 
-use super::recording::Call;
+use super::port::PortError;
+use super::recording::{Answer, BodyEnd, Call};
 use super::task::TaskCost;
 
 /// Functions that tell how an SQL operation affects a failed transaction.
@@ -30,6 +32,9 @@ pub struct Replayed {
     pub end: ReplayEnd,
     /// The first host call that differed between the original run and the replay, if any.
     pub difference: Option<Difference>,
+    /// The handler's calls in order, each as the index of the recorded call whose result it used.
+    /// `None` stands for one or more consecutive calls that the recording does not have.
+    pub order: Vec<Option<usize>>,
     /// The inputs that the replay could not reproduce exactly. They may explain a different
     /// outcome.
     pub altered_inputs: Vec<AlteredInput>,
@@ -99,4 +104,37 @@ pub struct Difference {
     pub number: usize,
     pub recorded: Option<Call>,
     pub replayed: Option<Call>,
+}
+
+/// Returns whether a put failed because of its destination, for example because the queue is full,
+/// missing or disabled.
+#[must_use]
+pub fn is_refusal_by_queue(error: &PortError) -> bool {
+    match error {
+        PortError::Full(_) | PortError::UnknownQueue(_) | PortError::TooLarge(_) => true,
+        // A recording stores the code only as the suffix of the message.
+        PortError::Other(text) => {
+            matches!(
+                Code::split(text).1,
+                Some(Code::PutDisabled | Code::DuplicateKey | Code::InternalExchange)
+            )
+        }
+        _ => false,
+    }
+}
+
+/// Returns whether a call failed or hung for a reason that a replay does not evaluate again.
+#[must_use]
+pub fn is_error(answer: &Answer) -> bool {
+    match answer {
+        Answer::Refused(error) => {
+            !matches!(error, PortError::NotGranted(_) | PortError::OutputLimit(_))
+        }
+        Answer::Pending | Answer::NoResponse { .. } => true,
+        Answer::Response(response) => {
+            response.status >= 400 || matches!(response.end, BodyEnd::Error(_) | BodyEnd::Pending)
+        }
+        Answer::Sql(result) => !matches!(**result, Ok(_) | Err(SqlError::NotGranted(_))),
+        _ => false,
+    }
 }

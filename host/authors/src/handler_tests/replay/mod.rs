@@ -18,9 +18,9 @@ use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use serde::Deserialize;
 
+use self::evidence::Evidence;
 use self::report::Report;
 use self::seeds::Attempt;
-use self::sizes::Sizes;
 use super::bench::Bench;
 use super::plugin;
 use crate::args::replay::{ReplayArgs, Verdict};
@@ -28,6 +28,7 @@ use crate::project::Project;
 
 mod baseline;
 mod clocks;
+mod evidence;
 mod grants;
 mod report;
 mod seeds;
@@ -66,7 +67,8 @@ pub fn parse(text: &str) -> Result<Recording, String> {
 }
 
 /// Replays a recorded handler failure and prints whether it recurred. `on_host` lists the paths at
-/// which a host on this machine may keep the component, in order of preference.
+/// which a host on this machine may keep the component, in order of preference. `other_failures`
+/// is a note about the task's failures that this recording does not cover.
 ///
 /// # Errors
 /// Fails if the component is not found or is refused, or if the replay's result is not the one that
@@ -76,6 +78,7 @@ pub fn run(
     args: &ReplayArgs,
     recorded: &Recording,
     on_host: &[PathBuf],
+    other_failures: Option<String>,
 ) -> Result<(), Failure> {
     let (bench, has_manifest) = load(screen, args, recorded, on_host)?;
     let (plugin, mut tried) = (&bench.plugin, recorded.clone());
@@ -111,17 +114,18 @@ pub fn run(
             format!("\"{file}\" cannot replay this recording: {reason}"),
         )
     })?;
-    let sizes = replayed.largest_puts.clone();
+    let evidence = Evidence::new(&recorded.calls, &replayed);
     let mut report = Report::new(recorded, plugin, replayed, is_changed);
     if report.verdict == Verdict::Cured {
-        match confirm_fix(screen, &bench, recorded, &tried, &sizes, on_host) {
-            Ok(note) => report.notes.extend(note),
+        match confirm_fix(screen, &bench, recorded, &tried, &evidence, on_host) {
+            Ok(note) => report.confirm(note, evidence.unchecked()),
             Err(doubt) => {
                 report.verdict = Verdict::Inconclusive;
                 report.notes.push(doubt);
             }
         }
     }
+    report.notes.extend(other_failures);
     report.notes.extend(input_notes(args, &changes));
     if args.manifest.is_some() {
         let (used, granted) = (&tried.process.grants, &plugin.attributes.grants);
@@ -158,8 +162,8 @@ fn input_notes(args: &ReplayArgs, changes: &[&str]) -> impl Iterator<Item = Stri
 }
 
 /// Checks that a recorded failure was really fixed by the new plugin version or manifest. `tried`
-/// is the recording with that change applied, and its replay has already succeeded with puts of
-/// the given `sizes`.
+/// is the recording with that change applied, and its replay has already succeeded with the given
+/// `evidence`.
 ///
 /// The success could instead come from a faster machine, an incomplete recording, a check that only
 /// a host makes, shifted clock readings or different random numbers. To rule these out, this
@@ -172,7 +176,7 @@ fn confirm_fix(
     bench: &Bench,
     recorded: &Recording,
     tried: &Recording,
-    sizes: &Sizes,
+    evidence: &Evidence<'_>,
     on_host: &[PathBuf],
 ) -> Result<Option<String>, String> {
     let is_same_code = tried.component.digest == recorded.component.digest;
@@ -180,6 +184,7 @@ fn confirm_fix(
     let draws_the_same = is_same_code && changes.iter().all(|name| LIMITS.contains(name));
     let may_be_lucky = !draws_the_same && seeds::may_be_seeded(recorded);
     baseline::check_commits(recorded)?;
+    evidence.check_order()?;
     let loaded = (!is_same_code)
         .then(|| load_failed_version(screen, recorded, on_host))
         .flatten();
@@ -191,7 +196,10 @@ fn confirm_fix(
     let old_sizes = failed
         .map(|failed| baseline::check_reproduced(recorded, replay(failed, recorded.clone())))
         .transpose()?;
-    sizes::check(recorded, &old_sizes.unwrap_or_default(), sizes)?;
+    let no_sizes = sizes::Sizes::new();
+    let accepted = old_sizes.as_ref().unwrap_or(&no_sizes);
+    sizes::check(recorded, accepted, &evidence.sizes)?;
+    evidence.check_refusals(old_sizes.as_ref())?;
     if recorded.outcome == Outcome::PastDeadline && failed.is_none() {
         return Err(
             "the original failure was a timeout, and even the plugin version that failed may \
@@ -201,6 +209,7 @@ fn confirm_fix(
         );
     }
     if !draws_the_same {
+        evidence.check_equal_calls()?;
         clocks::check(bench, tried, failed, recorded)?;
     }
     if !may_be_lucky {

@@ -33,6 +33,8 @@ pub(super) struct Report {
     replayed: End,
     first_difference: Option<FirstDifference>,
     puts: Vec<Put>,
+    /// The output that a host must still accept for the verdict `Cured` to hold.
+    unchecked: Vec<String>,
     pub(super) notes: Vec<String>,
     backtrace: Option<String>,
     cost: TaskCost,
@@ -115,10 +117,17 @@ impl Report {
                 replayed: difference.replayed.as_ref().map(Call::to_string),
             }),
             puts: puts.collect(),
+            unchecked: Vec::new(),
             notes,
             backtrace,
             cost: replayed.cost,
         }
+    }
+
+    /// Adds the note and the conditions of a confirmed fix.
+    pub(super) fn confirm(&mut self, note: Option<String>, unchecked: Vec<String>) {
+        self.notes.extend(note);
+        self.unchecked = unchecked;
     }
 
     pub(super) fn show(&self, screen: &Screen) -> Result<(), Failure> {
@@ -128,7 +137,13 @@ impl Report {
         let (task, queue) = (self.task, &self.queue);
         let (verdict, meaning) = match self.verdict {
             Verdict::SameEnd => ("reproduced", "fails again in the same way"),
-            Verdict::Cured => ("fixed", "succeeds with this change"),
+            Verdict::Cured if self.unchecked.is_empty() => {
+                ("fixed", "succeeds with this change and the recorded inputs")
+            }
+            Verdict::Cured => (
+                "conditionally fixed",
+                "succeeds with this change only if the unchecked output below is accepted",
+            ),
             Verdict::Inconclusive => (
                 "inconclusive",
                 "succeeds, but that does not prove a fix; see the notes",
@@ -184,6 +199,7 @@ impl Report {
         }
         let put = |put: &Put| format!("{}: {}", put.queue, cut_line(&put.text, SHOWN_BODY));
         facts.extend(first_few("tried put", self.puts.iter().map(put)));
+        facts.extend(first_few("unchecked", self.unchecked.iter().cloned()));
         facts.extend(
             self.cost
                 .refused

@@ -5,11 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use oncue_core::sql::SqlError;
-
-use crate::contract::port::PortError;
-use crate::contract::recording::{Answer, BodyEnd, Call, Entry};
-use crate::contract::replay::AlteredInput;
+use crate::contract::recording::{Call, Entry};
+use crate::contract::replay::{AlteredInput, is_error};
 
 /// The kinds of calls that a replayed handler has made.
 #[derive(Default)]
@@ -51,20 +48,5 @@ fn kind_of(call: &Call) -> Option<&'static str> {
         | Call::Depth { .. }
         | Call::Commit
         | Call::Backout => None,
-    }
-}
-
-/// Returns whether a call failed or hung for a reason that a replay does not evaluate again.
-fn is_error(answer: &Answer) -> bool {
-    match answer {
-        Answer::Refused(error) => {
-            !matches!(error, PortError::NotGranted(_) | PortError::OutputLimit(_))
-        }
-        Answer::Pending | Answer::NoResponse { .. } => true,
-        Answer::Response(response) => {
-            response.status >= 400 || matches!(response.end, BodyEnd::Error(_) | BodyEnd::Pending)
-        }
-        Answer::Sql(result) => !matches!(**result, Ok(_) | Err(SqlError::NotGranted(_))),
-        _ => false,
     }
 }

@@ -4,7 +4,8 @@
 //! of the handler may perform its operations in a different order. Clocks and random numbers
 //! continue when the recorded values run out. No result is invented for an operation that was not
 //! recorded; the replay ends as diverged instead. Inputs that were shifted or skipped are reported
-//! with the result, since they can turn a failure into a success.
+//! with the result, as is the order of the operations, since both can turn a failure into a
+//! success.
 
 use std::collections::BTreeMap;
 
@@ -48,6 +49,7 @@ pub(super) struct Player {
     pub(super) recording: Recording,
     used: Vec<bool>,
     first_unused: usize,
+    order: Vec<Option<usize>>,
     kinds: CallKinds,
     clocks: [ClockPosition; 3],
     more_random: fastrand::Rng,
@@ -74,6 +76,7 @@ impl Player {
             more_random: fastrand::Rng::with_seed(recording.time.0),
             recording,
             first_unused: 0,
+            order: Vec::new(),
             kinds: CallKinds::default(),
             drawn: 0,
             has_skipped_wait: false,
@@ -95,6 +98,7 @@ impl Player {
             let _ = done.send(Replayed {
                 end,
                 difference: self.difference.take(),
+                order: std::mem::take(&mut self.order),
                 altered_inputs: self.altered_inputs(),
                 puts: std::mem::take(&mut self.puts),
                 largest_puts: std::mem::take(&mut self.largest_puts),
@@ -116,6 +120,10 @@ impl Player {
         let found = self.find(call);
         if found != Some(self.first_unused) {
             self.differs(Some(call));
+        }
+        // Merging consecutive unrecorded calls bounds the list by the size of the recording.
+        if self.order.last() != Some(&found) {
+            self.order.push(found);
         }
         let found = found?;
         self.used[found] = true;

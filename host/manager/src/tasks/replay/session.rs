@@ -8,7 +8,6 @@ use std::future::pending;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::message::{Body, MessageId};
@@ -26,7 +25,7 @@ use super::transactions::Transactions;
 use crate::contract::idempotency::scope_to_content;
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, RecordedMessage, Recording};
-use crate::contract::replay::{AbortRules, ReplayEnd, Replayed};
+use crate::contract::replay::{AbortRules, ReplayEnd, Replayed, is_refusal_by_queue};
 use crate::contract::routing::Publish;
 use crate::contract::state_value::{Expiry, encode};
 use crate::contract::task::{CallReport, Delivered, TaskCost};
@@ -387,20 +386,4 @@ fn assumed_queue(queue: &QueueName) -> Arc<QueueState> {
         ..QueueAttributes::default()
     };
     QueueState::new(queue.clone(), Arc::new(attributes), &Counts::default())
-}
-
-/// Returns whether a put failed because of its destination, for example because the queue is full,
-/// missing or disabled.
-fn is_refusal_by_queue(error: &PortError) -> bool {
-    match error {
-        PortError::Full(_) | PortError::UnknownQueue(_) | PortError::TooLarge(_) => true,
-        // A recording stores the code only as the suffix of the message.
-        PortError::Other(text) => {
-            matches!(
-                Code::split(text).1,
-                Some(Code::PutDisabled | Code::DuplicateKey | Code::InternalExchange)
-            )
-        }
-        _ => false,
-    }
 }

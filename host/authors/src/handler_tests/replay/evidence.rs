@@ -1,0 +1,215 @@
+//! Separates what a recording proves about a successful replay from what the replay assumed.
+//!
+//! A recorded result is evidence only after the same calls as in the original run. A recording has
+//! no payloads and no queue definitions, so it never proves that the handler's output is accepted.
+//! All output is therefore reported as unchecked. If the original run shows that such an assumption
+//! may decide the outcome, the success is inconclusive.
+
+use std::collections::BTreeSet;
+
+use oncue_manager::contract::port::PortError;
+use oncue_manager::contract::recording::{Answer, Call, Entry};
+use oncue_manager::contract::replay::{Replayed, is_error, is_refusal_by_queue};
+
+use super::sizes::Sizes;
+
+/// The calls of a successful replay, and the recorded calls that supplied their results.
+pub(super) struct Evidence<'a> {
+    recorded: &'a [Entry],
+    /// The indexes into `recorded` that the replay used, with `None` for unrecorded calls.
+    order: Vec<Option<usize>>,
+    pub(super) sizes: Sizes,
+}
+
+impl<'a> Evidence<'a> {
+    pub(super) fn new(recorded: &'a [Entry], replayed: &Replayed) -> Self {
+        let mut order = replayed.order.clone();
+        // The values from `--state` follow the recorded calls, and may be read at any point.
+        order.retain(|step| step.is_none_or(|index| index < recorded.len()));
+        Self {
+            recorded,
+            order,
+            sizes: replayed.largest_puts.clone(),
+        }
+    }
+
+    /// Checks that the replay used no recorded result after its calls differed from the recording.
+    ///
+    /// # Errors
+    /// Returns a note for the report.
+    pub(super) fn check_order(&self) -> Result<(), String> {
+        let steps = self.order.iter().copied().enumerate();
+        let misplaced = steps
+            .skip_while(|(position, step)| *step == Some(*position))
+            .find_map(|(_, step)| step);
+        let Some(index) = misplaced else {
+            return Ok(());
+        };
+        Err(format!(
+            "this version reorders, skips or adds calls before recorded call {number} ({call}), so \
+             a host may return another result for that call",
+            number = index + 1,
+            call = self.recorded[index].call
+        ))
+    }
+
+    /// Checks that the replay received no error that could belong to another, equal call.
+    ///
+    /// # Errors
+    /// Returns a note for the report.
+    pub(super) fn check_equal_calls(&self) -> Result<(), String> {
+        let has_succeeded = |call: &Call| {
+            let mut entries = self.recorded.iter();
+            entries.any(|entry| entry.call == *call && !is_error(&entry.answer))
+        };
+        let ambiguous = self.used().find(|entry| {
+            payload(&entry.call).is_some() && is_error(&entry.answer) && has_succeeded(&entry.call)
+        });
+        let Some(Entry { call, .. }) = ambiguous else {
+            return Ok(());
+        };
+        Err(format!(
+            "the same call ({call}) both succeeded and failed in the original run; what the \
+             handler sent is not recorded, so the replay cannot tell which of this version's calls \
+             would fail"
+        ))
+    }
+
+    /// Checks that the success does not just replace a refused call with an unchecked one. `old`
+    /// has the puts of the version that failed, or is `None` if that version is not available.
+    ///
+    /// # Errors
+    /// Returns a note for the report.
+    pub(super) fn check_refusals(&self, old: Option<&Sizes>) -> Result<(), String> {
+        let mut refusals = self
+            .recorded
+            .iter()
+            .filter_map(|entry| match &entry.answer {
+                Answer::Refused(error) if !matches!(error, PortError::NotGranted(_)) => {
+                    Some((&entry.call, error))
+                }
+                _ => None,
+            });
+        let Some(old) = old else {
+            return refusals.next().map_or(Ok(()), |(call, _)| {
+                Err(format!(
+                    "the host refused a call ({call}) in the original run; to check that a replay \
+                     reproduces this, copy the plugin version that failed into this folder as \
+                     failed.wasm"
+                ))
+            });
+        };
+        let refused = refusals.find(|(call, error)| {
+            matches!(
+                call,
+                Call::Put { .. } | Call::Publish { .. } | Call::Request { .. }
+            ) && is_refusal_by_queue(error)
+        });
+        let mut sizes = self.sizes.iter();
+        let new = sizes.find(|&(queue, size)| old.get(queue).is_none_or(|known| size > known));
+        match (refused, new) {
+            (Some((call, _)), Some((queue, size))) => Err(format!(
+                "a {call} was refused in the original run, and the recording does not show that \
+                 \"{queue}\" accepts the {size} bytes that this version sends"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns a description of all the output that the replay assumed to be accepted.
+    pub(super) fn unchecked(&self) -> Vec<String> {
+        let kinds: BTreeSet<_> = self.used().filter_map(|it| payload(&it.call)).collect();
+        let sizes = self.sizes.iter();
+        sizes
+            .map(|(queue, size)| format!("messages of up to {size} bytes to \"{queue}\""))
+            .chain(kinds.into_iter().map(str::to_owned))
+            .collect()
+    }
+
+    fn used(&self) -> impl Iterator<Item = &Entry> {
+        let indexes = self.order.iter().flatten();
+        indexes.filter_map(|index| self.recorded.get(*index))
+    }
+}
+
+/// Describes the unrecorded data that `call` sends and on which its recorded result may depend.
+///
+/// Every call is listed, so that a new kind of call must be classified here.
+fn payload(call: &Call) -> Option<&'static str> {
+    match call {
+        Call::Http { .. } => Some("the headers and bodies of HTTP requests"),
+        Call::Sql { .. } => Some("the parameters and the commit of SQL statements"),
+        Call::Request { .. } => Some("the messages of request/reply calls"),
+        // Puts and publishes are reported by destination, and the other calls send no data.
+        Call::Put { .. }
+        | Call::Publish { .. }
+        | Call::Get { .. }
+        | Call::Browse { .. }
+        | Call::Depth { .. }
+        | Call::State { .. }
+        | Call::StateKeys { .. }
+        | Call::Commit
+        | Call::Backout => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oncue_core::names::QueueName;
+
+    use super::*;
+
+    fn evidence<'a>(recorded: &'a [Entry], order: &[Option<usize>]) -> Evidence<'a> {
+        Evidence {
+            recorded,
+            order: order.to_vec(),
+            sizes: Sizes::new(),
+        }
+    }
+
+    fn post(url: &str, answer: Answer) -> Entry {
+        let (method, url) = ("POST".to_owned(), url.to_owned());
+        let call = Call::Http { method, url };
+        Entry { call, answer }
+    }
+
+    #[test]
+    fn a_recorded_result_is_evidence_only_after_the_recorded_calls() {
+        let recorded = [post("/a", Answer::Done), post("/b", Answer::Done)];
+        let is_evidence =
+            |order: &[Option<usize>]| evidence(&recorded, order).check_order().is_ok();
+        assert!(is_evidence(&[]));
+        assert!(is_evidence(&[Some(0), None]));
+        assert!(is_evidence(&[Some(0), Some(1), None]));
+        assert!(!is_evidence(&[Some(1), Some(0)]));
+        assert!(!is_evidence(&[Some(1)]));
+        assert!(!is_evidence(&[None, Some(1)]));
+        assert!(!is_evidence(&[Some(0), None, Some(1)]));
+    }
+
+    #[test]
+    fn equal_calls_with_different_results_may_have_been_swapped() {
+        for (url, is_evidence) in [("/a", false), ("/b", true)] {
+            let recorded = [post("/a", Answer::Done), post(url, Answer::Pending)];
+            let both = evidence(&recorded, &[Some(0), Some(1)]);
+            assert_eq!(both.check_equal_calls().is_ok(), is_evidence);
+            assert_eq!(both.unchecked().len(), 1);
+        }
+    }
+
+    #[test]
+    fn an_unchecked_put_does_not_fix_a_refused_put() {
+        let queue = QueueName::replies();
+        let recorded = [Entry {
+            call: Call::Put { queue },
+            answer: Answer::Refused(PortError::Full("full".to_owned())),
+        }];
+        let sizes = |size| Sizes::from([(QueueName::dead_letter(), size)]);
+        let mut detour = evidence(&recorded, &[Some(0), None]);
+        detour.sizes = sizes(9);
+        assert!(detour.check_refusals(Some(&sizes(9))).is_ok());
+        assert!(detour.check_refusals(Some(&sizes(8))).is_err());
+        assert!(detour.check_refusals(Some(&Sizes::new())).is_err());
+        assert!(detour.check_refusals(None).is_err());
+    }
+}

@@ -1,0 +1,40 @@
+//! `oncue replay` claims no more than the recording shows.
+
+use serde_json::json;
+
+use crate::replay::{Desk, says};
+use crate::work::sample;
+
+#[test]
+fn a_put_that_the_recording_does_not_show_is_a_condition_of_the_fix() {
+    let desk = Desk::with(&["traps"]);
+    desk.alter("traps", &json!({"grants": {"put": ["echo.out"]}}));
+    let letter = desk.fails("traps", "xx");
+    let fix = [letter.as_str(), "--plugin", sample("echo").component];
+    let unchecked = json!(["messages of up to 2 bytes to \"echo.out\""]);
+    assert_eq!(desk.replay(&fix, "cured")["unchecked"], unchecked);
+    let text = desk.run(&[&["replay"], &fix[..]].concat(), 0);
+    says(&text, "conditionally fixed: task");
+}
+
+#[test]
+fn a_result_that_is_used_out_of_order_does_not_confirm_a_fix() {
+    let desk = Desk::with(&["traps"]);
+    desk.alter("traps", &json!({"grants": {"put": ["totals"]}}));
+    let mut recording = desk.recording(&desk.fails("traps", r#"{"kind":"book","amount":1}"#));
+    let read = json!({"call": "state", "key": "total.book", "answer": {"value": "41"}});
+    let depth = json!({"call": "depth", "queue": "totals", "answer": {"depth": 0}});
+    let component = sample("running-total").component;
+    let fix = ["failure.json", "--plugin", component];
+
+    recording["calls"] = json!([read, depth]);
+    desk.write("failure.json", recording.to_string());
+    desk.replay(&fix, "cured");
+
+    recording["calls"] = json!([depth, read]);
+    desk.write("failure.json", recording.to_string());
+    says(
+        &desk.replay(&fix, "inconclusive")["notes"],
+        "recorded call 2",
+    );
+}
