@@ -131,15 +131,13 @@ impl Address {
     fn parse_in(text: &str, variable: impl Fn(&str) -> Option<String>) -> io::Result<Self> {
         let text = text.trim();
         let mut parameters = Parameters::parse(text)?;
-        let sets_mode = parameters.get("sslmode").is_some()
-            || (parameters.get("sslrootcert")).is_some_and(|it| it == "system");
         let applied = environment::apply(&mut parameters, &variable);
         // Like libpq, fall back to the user's passwd entry, because a service often has no HOME.
         let home = variable("HOME").filter(|home| !home.is_empty());
         let home = home.map(PathBuf::from).or_else(std::env::home_dir);
         let address = Self::of_parameters(text, parameters, home)
             .map_err(|error| environment::name_in(error, &applied))?;
-        environment::refuse_unsupported(&address, sets_mode, &variable)?;
+        environment::refuse_unsupported(&address, &variable)?;
         Ok(address)
     }
 

@@ -88,20 +88,19 @@ pub(super) fn name_in(error: io::Error, applied: &[&str]) -> io::Error {
 }
 
 /// Fails if an environment variable requests a security check that libpq would perform but this
-/// client does not support. `sets_mode` is true if the connection string itself chooses `sslmode`.
+/// client does not support.
 pub(super) fn refuse_unsupported(
     address: &Address,
-    sets_mode: bool,
     variable: &impl Fn(&str) -> Option<String>,
 ) -> io::Result<()> {
     let hosts = || address.servers.iter().flat_map(|it| it.config.get_hosts());
     let uses_socket = hosts().any(|host| matches!(host, Host::Unix(_)));
     let uses_tcp = hosts().any(|host| matches!(host, Host::Tcp(_)));
-    // In libpq, a service's sslmode overrides PGSSLMODE, but not the connection string.
-    if uses_tcp && !sets_mode && variable("PGSERVICE").is_some_and(|name| !name.is_empty()) {
-        let text = "the environment variable PGSERVICE names a service that may require TLS, but \
-             oncue does not read service files; put sslmode and the service's other TLS \
-             parameters in the store's URL, or unset PGSERVICE in the environment of this host";
+    // A service can set any parameter, and some, such as require_auth, also protect a Unix socket.
+    if variable("PGSERVICE").is_some_and(|name| !name.is_empty()) {
+        let text = "the environment variable PGSERVICE names a service that may have security \
+             settings, but oncue does not read service files; unset PGSERVICE in the environment \
+             of this host, and put the service's parameters in the store's URL";
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     let verifies = address.tls.verifies() && uses_tcp;

@@ -147,8 +147,9 @@ fn a_variable_stops_a_host_only_where_libpq_would_enforce_it() {
         ("host=db", "PGGSSENCMODE", "require", false),
         ("host=db", "PGSERVICE", "s", false),
         ("host=db", "PGSERVICE", "", true),
-        (require, "PGSERVICE", "s", true),
-        ("host=/run/pg", "PGSERVICE", "s", true),
+        (require, "PGSERVICE", "s", false),
+        (verify, "PGSERVICE", "s", false),
+        ("host=/run/pg", "PGSERVICE", "s", false),
     ] {
         let variable = |asked: &str| (asked == name).then(|| value.to_owned());
         let connector = match Address::parse_in(text, variable) {
