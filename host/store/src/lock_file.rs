@@ -1,6 +1,7 @@
 //! Exclusive file locks between processes.
 
 use std::fs::{File, TryLockError};
+use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -29,6 +30,25 @@ pub fn lock(file: &File) -> Result<(), TryLockError> {
         }
     }
     file.try_lock()
+}
+
+/// Locks a directory like [`lock`], so that deleting its lock file does not admit another process.
+/// Returns `None` if the directory cannot be locked, as on some network file systems.
+///
+/// The caller must take the lock file too, because older versions and other machines may not see
+/// this lock.
+///
+/// # Errors
+/// Returns [`TryLockError::WouldBlock`] if another process holds the lock.
+pub fn lock_directory(path: &Path) -> Result<Option<File>, TryLockError> {
+    let Ok(directory) = File::open(path) else {
+        return Ok(None);
+    };
+    match lock(&directory) {
+        Ok(()) => Ok(Some(directory)),
+        Err(TryLockError::WouldBlock) => Err(TryLockError::WouldBlock),
+        Err(TryLockError::Error(_)) => Ok(None),
+    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use oncue_access::tokens::{NewToken, Token, Tokens, TokensError};
 use oncue_access::{Owner, tokens};
 use oncue_core::code::Code;
 use oncue_daemon::config::{Config, TOKEN_VARIABLE};
-use oncue_daemon::home::make_data;
+use oncue_daemon::home::{make_data, refuse_store_directory};
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table};
@@ -34,7 +34,10 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &TokenCommand) -> Resul
                 "you can also manage tokens in the host's web console".to_owned(),
             ])
         })?;
-        Ok(Tokens::path(Path::new(config.text("data-dir"))))
+        let directory = Path::new(config.text("data-dir"));
+        // A running host locks its store directory, so a change of tokens there would wait forever.
+        refuse_store_directory(directory)?;
+        Ok(Tokens::path(directory))
     };
     match command {
         TokenCommand::Create(args) => create(context, args, &path(&args.data)?),

@@ -198,6 +198,7 @@ pub(super) fn set_copy_aside(data: &Path) -> Result<(), Failure> {
     let (copy, previous) = (data.join(COPY), data.join(PREVIOUS));
     let rename = || -> io::Result<()> {
         // The lock fails if another host or a backup is using the replica.
+        let _directory = oncue_store::lock_file::lock_directory(&copy)?;
         let lock = File::options()
             .append(true)
             .create(true)

@@ -1,7 +1,6 @@
 //! The lock that keeps a second process from opening the store.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -9,14 +8,22 @@ use super::LOCK_FILE;
 use crate::embedded::options::OpenError;
 use crate::lock_file;
 
-/// Locks the directory until the returned file is closed, and records the id of this process.
-pub(super) fn lock(path: &Path) -> Result<File, OpenError> {
+/// The locks on a store's lock file and on its directory. Both are released on drop.
+pub(super) struct Lock {
+    pub(super) file: File,
+    _directory: Option<File>,
+}
+
+/// Locks the directory, and records the id of this process in the lock file.
+pub(super) fn lock(path: &Path) -> Result<Lock, OpenError> {
+    // The directory comes first, so that a refused process does not recreate a deleted lock file.
+    let directory = lock_file::lock_directory(path).map_err(|_| in_use(path))?;
     let name = path.join(LOCK_FILE);
     let disk = |error| OpenError::Disk {
         path: name.clone(),
         error,
     };
-    let mut file = OpenOptions::new()
+    let file = OpenOptions::new()
         .read(true)
         .write(true)
         .create(true)
@@ -25,23 +32,27 @@ pub(super) fn lock(path: &Path) -> Result<File, OpenError> {
         .map_err(disk)?;
     match lock_file::lock(&file) {
         Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            let mut process = String::new();
-            let known = file.read_to_string(&mut process).is_ok() && !process.trim().is_empty();
-            let process = if known {
-                process.trim().to_owned()
-            } else {
-                "of unknown id".to_owned()
-            };
-            return Err(OpenError::InUse {
-                path: path.to_owned(),
-                process,
-            });
-        }
+        Err(TryLockError::WouldBlock) => return Err(in_use(path)),
         Err(TryLockError::Error(error)) => return Err(disk(error)),
     }
     file.set_len(0)
         .and_then(|()| file.write_all_at(format!("{}\n", std::process::id()).as_bytes(), 0))
         .map_err(disk)?;
-    Ok(file)
+    Ok(Lock {
+        file,
+        _directory: directory,
+    })
+}
+
+/// Returns the error for a locked store, with the process id from the lock file if it has one.
+fn in_use(path: &Path) -> OpenError {
+    let recorded = std::fs::read_to_string(path.join(LOCK_FILE)).unwrap_or_default();
+    let process = match recorded.trim() {
+        "" => "of unknown id",
+        id => id,
+    };
+    OpenError::InUse {
+        path: path.to_owned(),
+        process: process.to_owned(),
+    }
 }

@@ -99,8 +99,8 @@ pub(crate) struct DataDir {
     pub(crate) archive: Archive,
     /// Whether the `format` file existed when the directory was locked.
     pub(crate) has_format: bool,
-    /// The open lock file. The directory stays locked until it is closed.
-    lock: Mutex<Option<File>>,
+    /// The directory stays locked until this is dropped.
+    lock: Mutex<Option<lock::Lock>>,
     ballast_bytes: u64,
     /// Whether the ballast file (the emergency disk reserve) has yet to be created, because the
     /// disk was too full at the last attempt.
@@ -199,7 +199,7 @@ impl DataDir {
         let Some(lock) = lock.as_ref() else {
             return false;
         };
-        is_displaced(lock, &self.path.join(LOCK_FILE))
+        is_displaced(&lock.file, &self.path.join(LOCK_FILE))
             || self.disk.list().is_ok_and(|names| {
                 !names.iter().any(|name| name == TABLES_FOLDER)
                     || !names.iter().any(|name| is_segment(name))

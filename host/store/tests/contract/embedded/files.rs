@@ -173,6 +173,31 @@ fn files_that_hold_no_data_are_made_again() {
 }
 
 #[test]
+fn an_open_store_stays_locked_after_its_lock_file_is_deleted() {
+    let home = new_home();
+    let store = open(home.path());
+    let lock = home.path().join("lock");
+    fs::remove_file(&lock).unwrap();
+    for accept_loss in [false, true] {
+        let second = try_open(home.path(), accept_loss);
+        assert!(matches!(second, Err(OpenError::InUse { .. })));
+        assert!(!lock.exists());
+    }
+    drop(store);
+    drop(open(home.path()));
+}
+
+#[test]
+fn a_lock_on_only_the_lock_file_keeps_the_store_from_opening() {
+    let home = new_home();
+    // Older versions do not lock the directory.
+    let lock = fs::File::create(home.path().join("lock")).unwrap();
+    lock.try_lock().unwrap();
+    let refused = try_open(home.path(), false);
+    assert!(matches!(refused, Err(OpenError::InUse { .. })));
+}
+
+#[test]
 fn tables_of_an_earlier_time_are_noticed() {
     let earlier = flushed();
     for (folder, cause) in [
