@@ -245,7 +245,7 @@ fn warnings(status: &StatusView) -> Vec<Warning> {
             "The store's directory or its files were deleted, moved or replaced, so puts fail. \
              The running host may still be able to read the data, so try \"oncue backup\" before \
              you stop the host. Then put the store's files back or restore a backup, and restart \
-             the host.",
+             the host. If the host's log says that the commits were saved, just restart it.",
         ),
         "damaged" => warn(
             true,

@@ -16,8 +16,9 @@ pub(super) fn store_result(ended: &Handle) -> Result<(), Failure> {
              the disk, then start the host again"
         }
         Some(StopReason::Missing) => {
-            "the message store was deleted, moved or replaced while the host was running. Put the \
-             store back or restore a backup"
+            "the message store was deleted, moved or replaced while the host was running. Unless \
+             the host's log says that the commits were saved, put the store back or restore a \
+             backup"
         }
         _ => return Ok(()),
     };

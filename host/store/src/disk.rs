@@ -9,6 +9,9 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
+/// The number of bytes that [`Disk::fingerprint`] reads at each end.
+const FINGERPRINT_BYTES: u64 = 32;
+
 /// A directory of files. Creating or removing a file is durable only after
 /// [`Disk::sync_directory`].
 pub trait Disk: Send + Sync + Debug {
@@ -21,6 +24,12 @@ pub trait Disk: Send + Sync + Debug {
     fn remove(&self, name: &str) -> io::Result<()>;
 
     fn sync_directory(&self) -> io::Result<()>;
+
+    /// Returns a few bytes from each end of the first `length` bytes of a file, without creating
+    /// it. The result is empty if the file is missing or shorter, and `None` if that is unknown.
+    fn fingerprint(&self, _name: &str, _length: u64) -> Option<Vec<u8>> {
+        None
+    }
 }
 
 /// An open file. Writes are durable only after [`DiskFile::sync`].
@@ -113,6 +122,22 @@ impl Disk for Directory {
     fn sync_directory(&self) -> io::Result<()> {
         let synced = self.handle.sync_all();
         synced.map_err(|error| failed("fsync", &self.path.to_string_lossy())(error))
+    }
+
+    fn fingerprint(&self, name: &str, length: u64) -> Option<Vec<u8>> {
+        use io::ErrorKind::{IsADirectory, NotFound, UnexpectedEof};
+        let count = length.min(FINGERPRINT_BYTES);
+        let mut bytes = vec![0; 2 * count as usize];
+        let (front, back) = bytes.split_at_mut(count as usize);
+        let read = self.file(name).and_then(File::open).and_then(|file| {
+            file.read_exact_at(front, 0)?;
+            file.read_exact_at(back, length - count)
+        });
+        match read.map_err(|error| error.kind()) {
+            Ok(()) => Some(bytes),
+            Err(IsADirectory | NotFound | UnexpectedEof) => Some(Vec::new()),
+            Err(_) => None,
+        }
     }
 }
 

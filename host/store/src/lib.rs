@@ -481,6 +481,8 @@ pub enum StopReason {
     /// The disk is full or nearly full. Puts are refused, and resume automatically once there is
     /// space.
     Full,
+    /// A flush failed on corrupt data. Puts are refused until a flush succeeds.
+    Damaged,
     /// A sync failed, so the contents of the disk are unknown until a restart reads them back.
     SyncFailed,
     /// The store's directory was deleted, moved or replaced, so new commits would not survive a
@@ -494,4 +496,12 @@ pub enum StopReason {
     Moved,
     /// The store was closed.
     Closed,
+}
+
+impl StopReason {
+    /// Returns whether the store refuses puts, but still lets messages be removed.
+    #[must_use]
+    pub const fn blocks_only_puts(self) -> bool {
+        matches!(self, Self::Full | Self::Damaged)
+    }
 }

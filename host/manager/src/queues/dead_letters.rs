@@ -51,7 +51,10 @@ pub fn room(shared: &ManagerState, attributes: &QueueAttributes) -> Room {
         shared.queue_state(name).is_some_and(|queue_state| {
             let target = queue_state.attributes.load();
             // A move to a quorum queue can write the message's body, which a full store refuses.
-            let is_full = || shared.store.status().stopped == Some(oncue_store::StopReason::Full);
+            let is_full = || {
+                let stopped = shared.store.status().stopped;
+                stopped.is_some_and(oncue_store::StopReason::blocks_only_puts)
+            };
             target.put
                 && queue_state.depth() < target.max_depth
                 && queue_state.keeps_dead_letters()

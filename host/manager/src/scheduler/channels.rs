@@ -55,7 +55,7 @@ const NO_CHANNEL: ChannelFacts = ChannelFacts {
 /// A channel must keep sending in that case. A full store rejects only new puts, and sending may be
 /// the only way to free space.
 fn for_sending<'a>(mut facts: Facts<'a>, stopped: Option<StopReason>) -> Facts<'a> {
-    facts.store_stopped &= stopped != Some(StopReason::Full);
+    facts.store_stopped &= !stopped.is_some_and(StopReason::blocks_only_puts);
     facts
 }
 

@@ -20,8 +20,9 @@ use super::{Clients, Labels, Membership, MetricsPage, seconds, unsigned};
 const PLUGIN_STATES: [&str; 4] = ["ready", "compiling", "quarantined", "missing"];
 
 /// The values of the `reason` label of `oncue_store_stopped`.
-const STOP_REASONS: [&str; 6] = [
+const STOP_REASONS: [&str; 7] = [
     "full",
+    "damaged",
     "sync-failed",
     "missing",
     "closed",

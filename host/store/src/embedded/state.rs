@@ -17,6 +17,7 @@ use super::commit::uncommitted::Uncommitted;
 use super::directory::DataDir;
 use super::directory::witness::Witness;
 use super::engine::Engine;
+use super::engine::layers::Extent;
 use super::index::Index;
 use super::index::queue_numbers::QueueNumbers;
 use super::maintenance::Maintenance;
@@ -55,6 +56,9 @@ pub(super) struct StoreState {
     /// Wakes the periodic background threads when the store closes.
     pub(super) ending: Condvar,
     stop: Mutex<Option<StopReason>>,
+    /// Whether an append to the log has failed for lack of space, and no test write has succeeded
+    /// since.
+    pub(super) has_append_failed: AtomicBool,
     /// The error message, including the fix, if the store has stopped permanently.
     failure: OnceLock<String>,
     /// A lock that is held while the store's stop reason is changed and reported. It ensures that
@@ -103,6 +107,7 @@ impl StoreState {
             arrived: Condvar::new(),
             ending: Condvar::new(),
             stop: Mutex::new(None),
+            has_append_failed: AtomicBool::new(false),
             failure: OnceLock::new(),
             announcing: Mutex::default(),
             origin,
@@ -121,8 +126,13 @@ impl StoreState {
         *self.stop.lock()
     }
 
-    /// Puts the store into the stopped state `why`. A full disk blocks only puts, while the other
-    /// reasons block all writes.
+    /// Returns whether the store refuses puts, but still lets messages be removed.
+    pub(super) fn blocks_only_puts(&self) -> bool {
+        self.stop_reason().is_some_and(StopReason::blocks_only_puts)
+    }
+
+    /// Puts the store into the stopped state `why`. A full disk or a damaged table blocks only
+    /// puts, while the other reasons block all writes.
     ///
     /// Does nothing if the store is already stopped for an equally or more serious reason, as
     /// ranked by [`severity`].
@@ -136,7 +146,7 @@ impl StoreState {
             *stop = Some(why);
         }
         match why {
-            StopReason::Full => self.dir.drop_ballast(),
+            StopReason::Full | StopReason::Damaged => self.dir.drop_ballast(),
             StopReason::SyncFailed | StopReason::Missing | StopReason::Moved => {
                 self.maintenance.end()
             }
@@ -195,6 +205,16 @@ impl StoreState {
     #[cold]
     pub(super) fn failure_refusal(&self) -> CommitError {
         CommitError::Stopped(self.failure.get().cloned().unwrap_or_default())
+    }
+
+    /// Replaces [`CommitError::Full`] if the real cause is a flush that failed on corrupt data.
+    #[cold]
+    pub(super) fn with_cause(&self, error: CommitError) -> CommitError {
+        if error != CommitError::Full || self.stop_reason() != Some(StopReason::Damaged) {
+            return error;
+        }
+        let why = "a flush failed on corrupt data; run \"oncue alarms\" to see how to recover";
+        CommitError::Stopped(why.to_owned())
     }
 
     /// Stops all writes after a disk error that makes the contents of the files unknown.
@@ -256,6 +276,34 @@ impl StoreState {
         is_lost
     }
 
+    /// Checks whether an older log file was lost before its batches were flushed. If so, saves them
+    /// by flushing the memtable, stops all writes and returns `true`.
+    ///
+    /// Returns `false` without flushing if the store's other files cannot be trusted.
+    pub(super) fn stop_if_log_lost(&self, engine: &Engine) -> bool {
+        if !engine.log.has_lost_files()
+            || self.stop_reason() == Some(StopReason::SyncFailed)
+            || self.dir.is_missing()
+            || engine.log.is_displaced()
+            || self.stop_if_tables_lost(engine, usize::MAX)
+        {
+            return false;
+        }
+        if let Ok(Err(error)) = contain(|| engine.flush(Extent::All, u64::MAX)) {
+            tracing::error!(%error, "could not flush the commits of a lost log file (*.wal)");
+        }
+        if !engine.log.has_lost_files() {
+            let why = "a log file (*.wal) was truncated, deleted, moved or replaced. Its commits \
+                were saved from memory, so no backup is needed. Find out what changed the file, \
+                and restart the host";
+            tracing::error!(store = %self.dir.path().display(), "the store has stopped writing: \
+                {why}");
+            self.failure.get_or_init(|| why.to_owned());
+        }
+        self.stop_as_missing();
+        true
+    }
+
     pub(super) fn stop_as_missing(&self) {
         self.failure.get_or_init(|| {
             let why = "the store's directory or its files were truncated, deleted, moved or \
@@ -294,9 +342,13 @@ impl StoreState {
                 );
                 self.stop(StopReason::Full);
             }
-            Some(StopReason::Full) if self.dir.has_room(usable) && !self.lacks_room() => {
-                tracing::info!("the store has disk space again; puts are accepted");
-                self.clear_stop(StopReason::Full);
+            Some(why)
+                if why.blocks_only_puts() && self.dir.has_room(usable) && !self.lacks_room() =>
+            {
+                if why == StopReason::Full {
+                    tracing::info!("the store has disk space again; puts are accepted");
+                }
+                self.clear_stop(why);
                 self.dir.make_ballast();
             }
             None => self.dir.make_postponed_ballast(),
@@ -347,10 +399,11 @@ impl StoreState {
 fn severity(reason: StopReason) -> u8 {
     match reason {
         StopReason::Full => 0,
-        StopReason::Unconfirmed => 1,
-        StopReason::Moved => 2,
+        StopReason::Damaged => 1,
+        StopReason::Unconfirmed => 2,
+        StopReason::Moved => 3,
         // Closing does not replace a failure, so that the host's exit code can report it.
-        StopReason::SyncFailed | StopReason::Missing | StopReason::Closed => 3,
+        StopReason::SyncFailed | StopReason::Missing | StopReason::Closed => 4,
     }
 }
 

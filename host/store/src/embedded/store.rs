@@ -402,6 +402,10 @@ impl Store for EmbeddedStore {
         };
         self.shared.index.lock().warn_of_discarded();
         let engine = self.shared.engine.write().take();
+        if let Some(engine) = &engine {
+            // This also retries a flush that failed when the periodic check found the loss.
+            self.shared.stop_if_log_lost(engine);
+        }
         let is_sound = !self.shared.stop_if_displaced(engine.as_ref())
             && !engine
                 .as_ref()

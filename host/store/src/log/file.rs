@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::high_water::{self, HighWater};
 use super::reader::{Reader, Tail};
+use super::sealed::SealedFiles;
 use super::segment::{self, Segment};
 use super::{Appended, Findings, Frame, Log, Position, Visitor};
 use crate::disk::{Disk, DiskFile, is_shortage, unless_missing};
@@ -26,6 +27,7 @@ pub struct FileLog {
     checkpoints: Mutex<Option<Checkpoints>>,
     /// The size of each log file in bytes, keyed by the number of its first batch.
     sizes: Mutex<BTreeMap<u64, u64>>,
+    sealed: Mutex<SealedFiles>,
     /// The number of the last durable batch.
     durable: AtomicU64,
     /// The obsolete log files that could not be deleted, by the number of their first batch. Each
@@ -42,6 +44,8 @@ struct Writer {
     /// The error with which the disk has failed, if it has. The log then refuses all writes until a
     /// restart.
     failure: Option<String>,
+    /// The length of the latest frame that could not be written.
+    refused_bytes: usize,
 }
 
 struct Checkpoints {
@@ -66,6 +70,7 @@ impl FileLog {
             writer: Mutex::default(),
             checkpoints: Mutex::default(),
             sizes: Mutex::default(),
+            sealed: Mutex::default(),
             durable: AtomicU64::new(0),
             undeleted: Mutex::default(),
         }
@@ -123,7 +128,7 @@ impl FileLog {
     /// If this fails after creating the file, the previous file is still closed for good and
     /// receives no more batches.
     fn roll(&self, writer: &mut Writer) -> io::Result<()> {
-        // The periodic check covers only the active file, so this is the last chance to notice.
+        // A sealed file is compared with its state at this point, so it must be intact now.
         if writer.is_displaced() {
             return Err(io::Error::other(
                 "the active log file (*.wal) was truncated, deleted, moved or replaced",
@@ -137,6 +142,11 @@ impl FileLog {
             self.disk.sync_directory().map_err(failed_sync)?;
         }
         if let Some(previous) = previous {
+            let newest = self.sizes.lock().keys().next_back().copied();
+            if let Some(newest) = newest {
+                let mut sealed = self.sealed.lock();
+                sealed.add(self.disk.as_ref(), newest, first - 1, previous.end);
+            }
             previous.mark_continued(self.salt, first);
         }
         self.sizes.lock().insert(first, 0);
@@ -257,6 +267,7 @@ impl Log for FileLog {
     fn read_after(&self, position: Position, visit: &mut Visitor<'_>) -> io::Result<Findings> {
         let (findings, tail) = Reader::new(self.salt, position).read(self.disk.as_ref(), visit)?;
         self.writer.lock().tail = tail;
+        self.sealed.lock().release(position.number);
         Ok(findings)
     }
 
@@ -272,9 +283,14 @@ impl Log for FileLog {
             Some((first, last)) => writer.segment = Some(self.resume(first, last)?),
             None => self.roll(&mut writer)?,
         }
-        for first in segment::list(self.disk.as_ref())? {
+        let files = segment::list(self.disk.as_ref())?;
+        for (index, &first) in files.iter().enumerate() {
             let size = self.disk.open(&segment::name(first))?.size()?;
             self.sizes.lock().insert(first, size);
+            if let Some(next) = files.get(index + 1) {
+                let mut sealed = self.sealed.lock();
+                sealed.add(self.disk.as_ref(), first, next - 1, size);
+            }
         }
         fail_point::abort_at(fail_point::CLAIM_ABORT);
         writer.tail.epoch = writer.tail.epoch.max(seen).saturating_add(1);
@@ -297,6 +313,7 @@ impl Log for FileLog {
         let mut writer = self.writer.lock();
         frame.sealed(self.salt, writer.tail.end, |position, bytes| {
             if let Err(error) = writer.attempt(|writer| self.write(writer, bytes)) {
+                writer.refused_bytes = bytes.len();
                 let has_partial_frame = writer
                     .segment
                     .as_ref()
@@ -320,7 +337,16 @@ impl Log for FileLog {
         }
     }
 
+    fn probe(&self) -> io::Result<()> {
+        self.writer.lock().attempt(|writer| {
+            let length = writer.refused_bytes;
+            writer.clear_partial_frame()?;
+            self.next_segment(writer)?.probe(length)
+        })
+    }
+
     fn cut(&self, position: Position) -> io::Result<()> {
+        self.sealed.lock().release(position.number);
         if self.durable.load(Ordering::Acquire) == position.number {
             self.writer.lock().attempt(|writer| {
                 let is_used = writer
@@ -376,6 +402,10 @@ impl Log for FileLog {
 
     fn is_displaced(&self) -> bool {
         self.writer.lock().is_displaced()
+    }
+
+    fn has_lost_files(&self) -> bool {
+        self.sealed.lock().is_any_lost(self.disk.as_ref())
     }
 
     fn size(&self) -> u64 {

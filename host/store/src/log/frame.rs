@@ -81,6 +81,23 @@ impl Frame {
     }
 }
 
+/// Returns whether a frame in `bytes` starts or ends with a zero, which no written frame does.
+/// `bytes` must start at a frame, and may end inside one.
+pub(super) fn has_erased_frame(mut bytes: &[u8]) -> bool {
+    let last_index = |frame: &[u8]| {
+        let length = frame.strip_prefix(&MAGIC)?.get(8..)?.first_chunk::<8>()?;
+        let length = usize::try_from(u64::from_le_bytes(*length)).ok()?;
+        length.checked_add(HEADER_BYTES)
+    };
+    while let Some(last) = last_index(bytes).filter(|last| *last < bytes.len()) {
+        if bytes[last] == 0 {
+            return true;
+        }
+        bytes = &bytes[last + 1..];
+    }
+    bytes.first() == Some(&0)
+}
+
 /// A frame header whose checksum has been verified.
 pub(super) struct Header {
     pub(super) position: Position,
@@ -120,5 +137,31 @@ impl Header {
             return Some(batch);
         }
         (crc32c::crc32c(batch) == self.batch_checksum).then_some(batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_erased_frame_is_found_between_intact_frames() {
+        let mut frame = Frame::default();
+        frame.push(&[0; 40]);
+        let previous = Position {
+            number: 0,
+            checksum: 0,
+        };
+        let one = frame.sealed(7, previous, |_, bytes| bytes.to_vec());
+        let log = one.repeat(3);
+        for end in 0..=log.len() {
+            assert!(!has_erased_frame(&log[..end]), "{end}");
+        }
+        for start in one.len()..2 * one.len() {
+            let mut damaged = log.clone();
+            damaged[start..2 * one.len()].fill(0);
+            let is_inside_magic = (1..MAGIC.len()).contains(&(start - one.len()));
+            assert!(is_inside_magic || has_erased_frame(&damaged), "{start}");
+        }
     }
 }

@@ -10,6 +10,7 @@ mod file;
 mod frame;
 mod high_water;
 mod reader;
+mod sealed;
 mod segment;
 
 use std::io;
@@ -86,6 +87,12 @@ pub trait Log: Send + Sync {
     /// the batch.
     fn settle(&self) -> Appended;
 
+    /// Tests whether the log accepts writes again, after an append has failed for lack of space.
+    /// No batch is appended. The default implementation does nothing.
+    fn probe(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Truncates the log by discarding batches up to `position`, which are no longer needed.
     fn cut(&self, position: Position) -> io::Result<()>;
 
@@ -104,6 +111,12 @@ pub trait Log: Send + Sync {
     /// Returns whether the file to which batches are appended was truncated, deleted, moved or
     /// replaced, so that the next start would not find them.
     fn is_displaced(&self) -> bool {
+        false
+    }
+
+    /// Returns whether an older file of the log was deleted, truncated or replaced, although its
+    /// batches have not been flushed.
+    fn has_lost_files(&self) -> bool {
         false
     }
 

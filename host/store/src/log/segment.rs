@@ -3,6 +3,7 @@
 
 use std::io;
 
+use super::frame::has_erased_frame;
 use crate::disk::{Disk, DiskFile, is_shortage};
 
 /// The extension of log files. It is not `.log`, because operators and their tools delete such
@@ -19,6 +20,10 @@ static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
 /// The minimum ratio of preallocated space to the size of the current write. For larger writes, the
 /// log file is not preallocated.
 const FRAMES_AHEAD_MIN: usize = 8;
+
+/// The number of newly written bytes that one check for truncation reads at most. The limit keeps
+/// the cost of the check independent of the commit rate.
+const CHECKED_BYTES_MAX: u64 = 64 * 1024;
 
 pub(crate) fn name(first: u64) -> String {
     format!("{first:0DIGITS$}{SUFFIX}")
@@ -96,6 +101,13 @@ impl Segment {
         }
     }
 
+    /// Writes zeros after the last frame, to test whether a frame of `length` bytes would fit. The
+    /// length is capped, so that one oversized frame cannot keep the store stopped.
+    pub(super) fn probe(&self, length: usize) -> io::Result<()> {
+        let zeros = &ZEROS[..length.min(ZEROS.len())];
+        self.file.write_at(self.end, zeros)
+    }
+
     /// Ends this log file with a marker that names the next file, so that recovery can tell if that
     /// file is missing.
     pub(super) fn mark_continued(self, salt: u32, next: u64) {
@@ -121,11 +133,22 @@ impl Segment {
             }
         };
         let has_grown = self.end > self.checked_end;
-        if self.end > 0 && (is_erased(self.end) || (has_grown && is_erased(self.checked_end))) {
+        if self.end > 0 && (is_erased(self.end) || (has_grown && self.has_new_hole())) {
             return true;
         }
         self.checked_end = self.end;
         false
+    }
+
+    /// Returns whether the last checked frame, or one of the first frames after it, was erased.
+    /// Overwriting the file with a recent copy leaves such a hole, and later appends hide it.
+    fn has_new_hole(&self) -> bool {
+        let start = self.checked_end.saturating_sub(1);
+        let mut bytes = vec![0; (self.end - start).min(CHECKED_BYTES_MAX) as usize];
+        if let Err(error) = self.file.read_at(start, &mut bytes) {
+            return error.kind() == io::ErrorKind::UnexpectedEof;
+        }
+        bytes.first() == Some(&0) || has_erased_frame(&bytes[usize::from(self.checked_end > 0)..])
     }
 
     /// Truncates the file after its last durable frame. The caller must then sync it.

@@ -31,12 +31,15 @@ mod incoming_channels;
 mod log_damage;
 mod log_shortage;
 mod log_truncation;
+mod lost_log;
 mod lost_tables;
 mod opening;
 mod reappeared;
 mod repair;
 mod repair_counts;
 mod space;
+#[cfg(target_os = "linux")]
+mod stop_causes;
 mod together;
 mod uncommitted;
 mod upgrade;

@@ -152,7 +152,8 @@ fn judge_status(status: &StatusView, base: &str) -> Line {
             "missing" => {
                 "Do not stop the host yet, because the running process may still be able to read \
                  the deleted store files. First try \"oncue backup FILE\" against this host. Then \
-                 stop the host, and put the store back or restore a backup."
+                 stop the host, and put the store back or restore a backup. If the host's log says \
+                 that the commits were saved, just restart the host."
             }
             _ => {
                 "The store no longer accepts writes. Read the host's log for the cause, and fix \

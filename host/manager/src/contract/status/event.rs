@@ -96,8 +96,8 @@ pub enum HostEvent {
     },
     /// The store stopped or resumed accepting writes.
     Store {
-        /// The store's state: `ok`, `full`, `sync-failed`, `missing`, `closed`, `unconfirmed` or
-        /// `moved`.
+        /// The store's state: `ok`, `full`, `damaged`, `sync-failed`, `missing`, `closed`,
+        /// `unconfirmed` or `moved`.
         state: &'static str,
         time: Timestamp,
     },

@@ -141,7 +141,7 @@ impl Committer {
             return self.refuse(units, &shared.failure_refusal());
         }
         if !has_room {
-            return self.refuse(units, &CommitError::Full);
+            return self.refuse(units, &shared.with_cause(CommitError::Full));
         }
         let Some(prepared) = self.plan(engine, units) else {
             return;
@@ -164,7 +164,7 @@ impl Committer {
     /// sent an error.
     fn plan(&mut self, engine: &Engine, units: &mut VecDeque<QueuedUnit>) -> Option<Prepared> {
         let limits = Limits {
-            disk_full: self.shared.stop_reason() == Some(StopReason::Full),
+            disk_full: self.shared.blocks_only_puts(),
             non_persistent_bytes_max: self.shared.options.volatile_bytes_max,
             first_fresh: self.shared.first_fresh,
         };
@@ -272,7 +272,7 @@ impl Committer {
             // Sending the error cuts the unit's chain, so its later units in this batch fail too.
             Err(error) => {
                 self.shared.refuse_uncommitted(&tracked);
-                answer.send(Err(error));
+                answer.send(Err(self.shared.with_cause(error)));
             }
         }
     }
@@ -358,6 +358,7 @@ impl Committer {
                         tracing::error!(%error, "a write failed; refusing puts until there is free \
                         disk space");
                     }
+                    self.shared.has_append_failed.store(true, Ordering::SeqCst);
                     self.shared.stop(StopReason::Full);
                     CommitError::Full
                 }

@@ -2,6 +2,7 @@
 //! the log, and requests flushes and compactions.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::key_expiry;
@@ -55,7 +56,8 @@ impl DiskGuard {
             return;
         };
         let is_missing = shared.stop_if_displaced(Some(engine))
-            || shared.stop_if_tables_lost(engine, FILES_PER_CHECK);
+            || shared.stop_if_tables_lost(engine, FILES_PER_CHECK)
+            || shared.stop_if_log_lost(engine);
         shared.witness.record(engine, is_missing);
         if is_missing {
             return;
@@ -66,6 +68,7 @@ impl DiskGuard {
             // No rebuild will bring the damaged messages back, so they must not block their queues.
             shared.index.lock().damaged.stops_takes = false;
         }
+        self.probe_log(engine);
         if let Some(room) = shared.check_disk_space() {
             let (reserve, used) = (shared.options.reserve_bytes, engine.disk_used());
             let index = &mut *shared.index.lock();
@@ -73,7 +76,7 @@ impl DiskGuard {
         }
         self.checkpoint(engine);
         key_expiry::continue_sweep(&shared, engine);
-        let is_full = shared.stop_reason() == Some(StopReason::Full);
+        let is_full = shared.blocks_only_puts();
         let load = match self.written_in_period(engine) {
             _ if is_full => Load::Full,
             Some(written) if written < GAIN_MIN => Load::Quiet,
@@ -92,6 +95,20 @@ impl DiskGuard {
             let unflushed = engine.layers.lock().unflushed_bytes();
             if unflushed >= GAIN_MIN || shared.maintenance.has_flush_failed() {
                 shared.maintenance.ask_to_flush_all();
+            }
+        }
+    }
+
+    /// Tries a test write if an append has failed. Free space does not prove that the log is
+    /// writable, because a quota or a file size limit may apply.
+    fn probe_log(&self, engine: &Engine) {
+        let has_failed = &self.shared.has_append_failed;
+        if has_failed.swap(false, Ordering::SeqCst)
+            && let Err(error) = engine.log.probe()
+        {
+            has_failed.store(true, Ordering::SeqCst);
+            if !is_shortage(&error) {
+                self.shared.stop_permanently(&error);
             }
         }
     }

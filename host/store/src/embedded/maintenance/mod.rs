@@ -146,7 +146,7 @@ impl StoreState {
             .dir
             .free_bytes()
             .map_or(u64::MAX, |free| free - free / 4);
-        let mut lacks_files = false;
+        let (mut lacks_files, mut is_damaged) = (false, false);
         let flushed = self.attempt(
             engine,
             "could not flush recent commits from the write-ahead log to the store's table files",
@@ -154,6 +154,7 @@ impl StoreState {
                 let result = engine.flush(extent, room);
                 if let Err(WriteFault::Sync(error)) = &result {
                     lacks_files = error.kind() == io::ErrorKind::NotFound;
+                    is_damaged = is_damage(error) && self.shared_log.is_none();
                 }
                 result
             },
@@ -174,7 +175,9 @@ impl StoreState {
                 it.reclaim = Reclaiming::Now;
             }
         });
-        if flushed.is_none() {
+        if is_damaged {
+            self.stop(StopReason::Damaged);
+        } else if flushed.is_none() {
             self.stop(StopReason::Full);
         }
         true
@@ -225,7 +228,7 @@ impl StoreState {
 
     fn is_short_of_room(&self) -> bool {
         let is_short = |free| self.dir.is_full(free / RESERVES_WHEN_SHORT);
-        self.stop_reason() == Some(StopReason::Full) || self.dir.free_bytes().is_ok_and(is_short)
+        self.blocks_only_puts() || self.dir.free_bytes().is_ok_and(is_short)
     }
 
     /// Runs a maintenance operation, such as a flush or a compaction. Returns `None` if it fails,

@@ -1,6 +1,8 @@
 //! The additional duties of a shared store's owner: starting from a copy, renewing the lease and
 //! handing over.
 
+use std::sync::atomic::Ordering;
+
 use oncue_core::unit_of_work::{DATABASE_ROW, RecordKind, Unit};
 
 use super::copy::{CopyState, LocalCopy};
@@ -194,11 +196,13 @@ impl StoreState {
         }
     }
 
-    /// Returns whether a flush or a database write has failed for lack of space. This can happen
-    /// even while the local disk reports free space.
+    /// Returns whether a flush, an append or a database write has failed for lack of space. This
+    /// can happen even while the local disk reports free space.
     pub(crate) fn lacks_room(&self) -> bool {
         let log = self.shared_log.as_ref();
-        self.maintenance.has_flush_failed() || log.is_some_and(|log| log.refusal.is_database_full())
+        self.maintenance.has_flush_failed()
+            || self.has_append_failed.load(Ordering::SeqCst)
+            || log.is_some_and(|log| log.refusal.is_database_full())
     }
 
     /// Checks that this host can remain the owner of a shared store. Pauses new work if the
