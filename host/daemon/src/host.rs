@@ -97,6 +97,8 @@ pub struct Host {
     manager: QueueManager,
     limits: SandboxLimits,
     plugins: PluginDirectory,
+    /// Present only if the host has a durable local store.
+    renewer: Option<put_back::Renewer>,
 }
 
 impl Host {
@@ -125,6 +127,10 @@ pub fn start_host(
     starts_paused: bool,
 ) -> Result<Host, Failure> {
     let store = open_store(config, home)?;
+    let renewer = (!config.is_on("volatile"))
+        .then(|| put_back::Renewer::start(&home.data))
+        .transpose()
+        .context("cannot start the thread that renews the file \"store-place\"")?;
     let runtime = TaskRuntime::make(config, home)?;
     let given = ManagerConfig {
         traces,
@@ -132,7 +138,8 @@ pub fn start_host(
         channel_link: Some(Arc::new(peers::of(config, io.handle().clone()))),
         ..ManagerConfig::default()
     };
-    start_on(config, home, &runtime, store, given)
+    let host = start_on(config, home, &runtime, store, given)?;
+    Ok(Host { renewer, ..host })
 }
 
 /// Returns the [`Secrets`] from which handlers' secrets are read. It refuses to read the files that
@@ -208,6 +215,7 @@ pub(super) fn start_on(
         manager,
         limits: sandbox.limits(),
         plugins,
+        renewer: None,
     })
 }
 
@@ -285,5 +293,9 @@ pub async fn end_host(host: Host, deadline: Duration) {
             "stopped; tasks were aborted at the shutdown deadline, and their messages were \
              requeued"
         );
+    }
+    if let Some(renewer) = host.renewer {
+        // The panic hook has already reported a panic, and the store is unaffected.
+        let _ = tokio::task::spawn_blocking(move || renewer.finish()).await;
     }
 }

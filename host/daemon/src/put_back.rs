@@ -3,7 +3,10 @@
 //! Each start creates a file that contains its own creation time and a description of where the
 //! directory is. Copying tools cannot preserve a creation time, so a file that is younger than it
 //! says is a copy. A copy in another place only causes a warning, because it cannot be told from a
-//! directory that was moved to another disk.
+//! directory that was moved to another disk. A running host replaces the file from time to time
+//! (see [`Renewer`]).
+
+mod renewer;
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
@@ -11,9 +14,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+pub(crate) use self::renewer::Renewer;
 use crate::home::WITNESS;
 
 pub(crate) const FILE: &str = "store-place";
+
+/// The name under which a marker is written before it replaces [`FILE`].
+const NEW_FILE: &str = "store-place.new";
 
 /// Whether a data directory is the original, a copy that replaced the original, or a copy at
 /// another location.
@@ -54,7 +61,8 @@ pub(crate) fn copy_elsewhere_warning(data: &Path) -> Option<String> {
 /// The marker contains its own creation time. Copying cannot preserve creation times, so the two no
 /// longer match in a copy.
 pub(crate) fn record(data: &Path) {
-    match write(data) {
+    // If the marker of a copy survived a failed write, the next start would detect the copy again.
+    match remove_if_present(&data.join(FILE)).and_then(|()| write(data)) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::Unsupported => tracing::debug!(
             "the file system does not record file creation times, so the host cannot use them to \
@@ -115,23 +123,37 @@ fn read(path: &Path) -> io::Result<(u128, String)> {
     }
 }
 
+/// Replaces the marker atomically, so that a crash or a full disk leaves the previous marker valid.
 fn write(data: &Path) -> io::Result<()> {
-    let path = data.join(FILE);
-    // Only a new file has a new creation time, which reveals a copy that overwrites it in place.
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    let (new, path) = (data.join(NEW_FILE), data.join(FILE));
     let place = place(data)?;
-    let mut file = File::create(&path)?;
-    let created = creation_time(&file.metadata()?)?;
-    file.write_all(format!("{created}\n{place}").as_bytes())?;
-    file.sync_all()?;
+    // Only a new file has a new creation time, which reveals a copy that overwrites it in place.
+    remove_if_present(&new)?;
+    let replaced = create(&new, &place).and_then(|time| fs::rename(&new, &path).map(|()| time));
+    let created = replaced.inspect_err(|_| {
+        let _ = fs::remove_file(&new);
+    })?;
     // On a file system that reports some other time, every start would look like a copy.
     if creation_time(&fs::metadata(&path)?)? != created {
         fs::remove_file(&path)?;
     }
     File::open(data)?.sync_all()
+}
+
+/// Creates and syncs a marker at `path`, and returns its creation time.
+fn create(path: &Path, place: &str) -> io::Result<u128> {
+    let mut file = File::create(path)?;
+    let created = creation_time(&file.metadata()?)?;
+    file.write_all(format!("{created}\n{place}").as_bytes())?;
+    file.sync_all()?;
+    Ok(created)
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }
 
 /// Returns a string that identifies where the data directory `data` is, including its machine and

@@ -1,5 +1,5 @@
 //! Signal handling. The first SIGTERM or SIGINT requests a graceful shutdown, and a later one
-//! forces an exit. SIGHUP reloads the tokens, certificates and log filter.
+//! forces an exit. SIGHUP reloads the tokens, certificates and log filter. SIGXFSZ is ignored.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -28,6 +28,10 @@ impl Signals {
     /// # Errors
     /// Fails if the operating system rejects a handler.
     pub fn catch() -> io::Result<Self> {
+        // SIGXFSZ would kill the process at the file size limit. With a handler, the write fails
+        // with EFBIG instead. Tokio keeps the handler installed after the stream is dropped.
+        let file_too_large = rustix::process::Signal::XFSZ.as_raw();
+        drop(signal(SignalKind::from_raw(file_too_large))?);
         Ok(Self {
             hang_up: signal(SignalKind::hangup())?,
             terminate: signal(SignalKind::terminate())?,

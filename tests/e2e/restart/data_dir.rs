@@ -387,6 +387,18 @@ fn a_copy_that_is_put_back_becomes_a_restored_store_and_a_moved_directory_does_n
 }
 
 #[test]
+fn a_marker_copied_from_a_running_host_reveals_a_restore_that_overwrites_files_in_place() {
+    let home = Dirs::new();
+    let marker = home.data().join("store-place");
+    let host = start_with_a_message(&home);
+    let copied = fs::read(&marker).unwrap();
+    let id = host.put("q", b"second");
+    assert_eq!(host.stop(), 0);
+    fs::write(&marker, copied).unwrap();
+    assert_ne!(store_id(&home), id[..8]);
+}
+
+#[test]
 fn a_volatile_host_warns_that_it_ignores_a_store() {
     let home = Dirs::new();
     let warns = || {
@@ -414,4 +426,35 @@ fn a_backup_is_not_written_into_a_store() {
     }
     expect(&home, "backup store-ids --data-dir data", 0, "1 message");
     expect(&home, "backup data/out --data-dir data", 0, "1 message");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_put_beyond_the_file_size_limit_is_refused_and_the_host_keeps_running() {
+    use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
+    let home = Dirs::new();
+    let host = start_with_a_message(&home);
+    let process = Pid::from_raw(host.id().try_into().unwrap()).unwrap();
+    let lowered = Rlimit {
+        current: Some(1),
+        maximum: getrlimit(Resource::Fsize).maximum,
+    };
+    let original = prlimit(Some(process), Resource::Fsize, lowered).unwrap();
+    let refused = host.post("/v1/queues/q/messages", b"refused").expect(503);
+    assert_eq!(refused.json()["code"], "store-full");
+    prlimit(Some(process), Resource::Fsize, original).unwrap();
+    until("puts to resume", || {
+        host.post("/v1/queues/q/messages", b"second").status == 201
+    });
+    assert_eq!(host.stop(), 0);
+    expect(&home, "verify --data-dir data", 0, "2 messages");
+}
+
+#[test]
+fn a_token_is_not_created_in_the_store_directory() {
+    let home = Dirs::new();
+    start_with_a_message(&home).kill();
+    let command = "token create ops --role admin --data-dir data/store";
+    expect(&home, command, 2, "[invalid-configuration]");
 }
