@@ -96,6 +96,15 @@ pub(super) async fn show(
     })
 }
 
+/// Returns a warning that the `resent` mark does not stop deliveries from `queue`. Returns an empty
+/// string for the dead-letter queue.
+fn delivery_caution(queue: &QueueName) -> &'static str {
+    if queue.is_dead_letter() {
+        return "";
+    }
+    " A handler or consumer of this queue still receives it, so both messages can be handled."
+}
+
 /// Handles the "Edit and send again" form by putting an edited copy of a message. If that fails,
 /// shows the form again with the user's input.
 pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult {
@@ -122,9 +131,10 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
                     that time. To send another copy, open \"Edit and send again\" once more."
                 )
             } else if is_dead_letter && viewer.may_on(Right::Operate, queue) {
+                let caution = delivery_caution(queue);
                 format!(
                     "{put}. The original, which this page shows, was marked as resent, so a \
-                     redrive skips it."
+                     redrive skips it.{caution}"
                 )
             } else if is_dead_letter {
                 format!(

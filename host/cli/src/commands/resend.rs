@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use oncue_api_types::client::{MessageJson, Resent};
 use oncue_core::amqp::Publication;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
+use oncue_core::names::QueueName;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input;
 use oncue_terminal::render::text::to_base64;
@@ -97,20 +98,36 @@ fn read_original(context: &Context, args: &ResendArgs) -> Option<MessageJson> {
 }
 
 /// Returns the text that `resend` prints about the original message if it was kept.
-///
-/// For a dead letter, the text says whether a later redrive will skip it or deliver it again.
 fn kept_original(context: &Context, args: &ResendArgs) -> &'static str {
     // The original is fetched again, because the resend response does not say whether it was
     // marked.
-    let original = read_original(context, args);
-    match original.map(|it| it.dead_letter.map(|record| record.resent)) {
-        Some(Some(true)) => "was kept and is marked as resent, so a redrive skips it",
-        Some(Some(false)) => {
+    let Some(original) = read_original(context, args) else {
+        return "was kept, so both messages may be handled (its state could not be checked)";
+    };
+    let is_marked = original.dead_letter.map(|record| record.resent);
+    describe_kept(&args.message.queue, is_marked)
+}
+
+/// Describes how an original that was kept on `queue` can still be delivered. `is_marked` is its
+/// `resent` mark, or `None` if it has no dead-letter record.
+fn describe_kept(queue: &QueueName, is_marked: Option<bool>) -> &'static str {
+    match is_marked {
+        Some(true) if queue.is_dead_letter() => {
+            "was kept and is marked as resent, so a redrive skips it"
+        }
+        Some(true) => {
+            "was kept and is marked as resent, but only a redrive skips it. A handler or consumer \
+             of that queue still receives it, so both messages can be handled"
+        }
+        Some(false) if queue.is_dead_letter() => {
             "was kept, and a redrive delivers it again, because it is not marked as resent \
              (marking it requires the \"operate\" right)"
         }
-        Some(None) => "was kept, so both messages can be handled",
-        None => "was kept, and a redrive may deliver it again (its state could not be checked)",
+        Some(false) => {
+            "was kept and is not marked as resent (marking it requires the \"operate\" right), so \
+             both messages can be handled"
+        }
+        None => "was kept, so both messages can be handled",
     }
 }
 
@@ -226,6 +243,16 @@ mod tests {
         let text = publication.with_headers(&[("a", Some(array))]).to_text();
         assert!(has_header(Some(&text), "a"));
         assert!(!has_header(Some(&text), "A"));
+    }
+
+    #[test]
+    fn a_marked_original_outside_the_dead_letter_queue_is_reported_as_deliverable() {
+        let both = "both messages can be handled";
+        let queue: QueueName = "orders".parse().expect("a name");
+        for is_marked in [Some(true), Some(false), None] {
+            assert!(describe_kept(&queue, is_marked).contains(both));
+        }
+        assert!(!describe_kept(&QueueName::dead_letter(), Some(true)).contains(both));
     }
 
     #[test]
