@@ -8,6 +8,7 @@ mod interrupt;
 mod lines;
 mod partial;
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::Context as _;
@@ -17,7 +18,7 @@ use oncue_core::text::utf8_start;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::text::to_base64;
 use oncue_terminal::render::time::number_of;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub(super) use self::body::read_body;
 use self::fields::Fields;
@@ -94,6 +95,22 @@ fn looks_like_json_lines(body: &[u8]) -> bool {
     lines.next().is_some_and(is_json) && lines.next().is_some_and(is_json)
 }
 
+/// Returns `body` as text, or `None` if it must be sent as Base64. That is the case if it is not
+/// UTF-8, or if it is long and JSON escaping would enlarge it by more than half.
+fn as_text(body: &[u8]) -> Option<&str> {
+    let growth = |byte: &u8| -> usize {
+        match *byte {
+            b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0c => 1,
+            other if other < b' ' => 5,
+            _ => 0,
+        }
+    };
+    if body.len() > MAX_UNIT_BYTES && body.iter().map(growth).sum::<usize>() > body.len() / 2 {
+        return None;
+    }
+    std::str::from_utf8(body).ok()
+}
+
 struct Putter<'a> {
     context: &'a Context,
     queue: &'a str,
@@ -148,15 +165,15 @@ impl Putter<'_> {
         for (number, body) in (self.put + 1..).zip(bodies) {
             let mut put = self.fields.json(number)?;
             put.insert("queue".to_owned(), self.queue.into());
-            match std::str::from_utf8(body) {
-                Ok(text) => put.insert("body".to_owned(), text.into()),
-                Err(_) => put.insert("body-base64".to_owned(), to_base64(body).into()),
+            match as_text(body) {
+                Some(text) => put.insert("body".to_owned(), text.into()),
+                None => put.insert("body-base64".to_owned(), to_base64(body).into()),
             };
             puts.push(Value::Object(put));
         }
         let count = puts.len() as u64;
         let request = Request::post(&["units"])
-            .json(&json!({ "puts": puts }))
+            .json(&BTreeMap::from([("puts", puts)]))
             .when_unknown("it is unknown whether the last batch was put");
         self.unconfirmed = count;
         self.interrupt.record(self.put, count);
@@ -307,6 +324,13 @@ fn summary(sent: u64, repeated: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_body_of_control_characters_is_not_escaped() {
+        assert!(as_text(&vec![0; MAX_UNIT_BYTES + 1]).is_none());
+        assert!(as_text(&vec![b'x'; MAX_UNIT_BYTES + 1]).is_some());
+        assert_eq!(as_text(&[0]), Some("\0"));
+    }
 
     #[test]
     fn duplicates_are_not_reported_as_put() {

@@ -10,7 +10,7 @@ use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::text::utf8_start;
 use oncue_terminal::exit::{Exit, Failure};
 
-use super::body::{open, too_long, unreadable};
+use super::body::{LONG_INPUT, open, reserve_maximum, too_long, unreadable};
 use crate::args::messages::BodyArgs;
 
 /// How long `put --lines` holds back a line read from a pipe, so that the lines that follow can be
@@ -121,11 +121,16 @@ fn skip_byte_order_mark(reader: &mut dyn BufRead) -> Result<(), Failure> {
 fn next_line(mut reader: &mut dyn BufRead) -> Result<Option<Vec<u8>>, Failure> {
     loop {
         let mut line = Vec::new();
-        // Read past the maximum body length, so that an overlong line is detected.
-        let read = (&mut reader)
-            .take(MAX_MESSAGE_LENGTH + 2)
-            .read_until(b'\n', &mut line);
-        if read.map_err(|error| unreadable("the lines", &error))? == 0 {
+        let mut limited = (&mut reader).take(LONG_INPUT);
+        let mut read = limited.read_until(b'\n', &mut line);
+        if read.is_ok() && limited.limit() == 0 && !line.ends_with(b"\n") {
+            reserve_maximum(&mut line);
+            // Read past the maximum body length, so that an overlong line is detected.
+            limited.set_limit(MAX_MESSAGE_LENGTH + 2 - LONG_INPUT);
+            read = limited.read_until(b'\n', &mut line);
+        }
+        read.map_err(|error| unreadable("the lines", &error))?;
+        if line.is_empty() {
             return Ok(None);
         }
         if line.ends_with(b"\n") {
@@ -155,6 +160,17 @@ mod tests {
             lines.push(line);
         }
         assert_eq!(lines, [&b"one"[..], b" two ", b"\xff", b"last"]);
+    }
+
+    #[test]
+    fn a_long_line_ends_at_its_line_feed() {
+        for length in [LONG_INPUT - 1, LONG_INPUT, LONG_INPUT + 1] {
+            let mut reader = BufReader::new(io::repeat(b'x').take(length).chain(&b"\nnext"[..]));
+            let line = next_line(&mut reader).expect("read").expect("a line");
+            assert_eq!(line.len() as u64, length);
+            let next = next_line(&mut reader).expect("read");
+            assert_eq!(next, Some(b"next".to_vec()));
+        }
     }
 
     #[test]
