@@ -257,12 +257,18 @@ impl Tally {
                 outcome.as_str()
             )
         });
+        // The current version's statistics exclude the messages that the new version failed first.
+        let others = match self.current.count() {
+            0 => "the current version had no other calls".to_owned(),
+            _ => format!(
+                "on the current version, {} other calls failed",
+                failed(&self.current)
+            ),
+        };
         format!(
-            "on the new version, {new_failures} calls failed{last_failure}; on the current \
-             version, {current_failures} calls failed",
+            "on the new version, {new_failures} calls failed{last_failure}; {others}",
             new_failures = failed(&self.next),
-            last_failure = last.unwrap_or_default(),
-            current_failures = failed(&self.current)
+            last_failure = last.unwrap_or_default()
         )
     }
 }

@@ -109,3 +109,13 @@ fn a_promotion_needs_messages_time_and_a_share() {
         "an operator to set the process's rollout.share attribute above 0",
     );
 }
+
+#[test]
+fn a_rollback_reports_the_other_calls_of_the_current_version() {
+    for (handled, wanted) in [(0, "no other calls"), (5, "0 of 5 other calls")] {
+        let Verdict::TakeBack(reason) = verdict((handled, 0), (0, 3), 3) else {
+            panic!("no rollback");
+        };
+        assert!(reason.contains(wanted), "{reason}");
+    }
+}
