@@ -29,6 +29,7 @@ mod socket;
 mod target;
 #[cfg(test)]
 mod tests;
+mod time_zone;
 mod words;
 
 pub use attributes::{AttributeInfo, Change, Patch};

@@ -286,6 +286,7 @@ impl ProcessAttributes {
             );
             warnings.push(Fault::new("memory", message));
         }
+        warnings.extend(self.time_zone_warning());
         warnings
     }
 

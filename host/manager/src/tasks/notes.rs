@@ -29,9 +29,6 @@ const NO_FILE: [&str; 4] = [
     "pre-opened file",
 ];
 
-/// The values of `TZ` that mean UTC. The sandbox always uses UTC, so any other value has no effect.
-const UTC: [&str; 5] = ["", "UTC", "UTC0", "Etc/UTC", "GMT"];
-
 /// Observations about a task from which troubleshooting hints are generated.
 #[derive(Debug, Default)]
 pub(super) struct Noticed {
@@ -143,15 +140,7 @@ impl Notes {
                     .to_owned(),
             );
         }
-        let zone = spec.attributes.grants.environment.get("TZ");
-        if zone.is_some_and(|zone| !UTC.contains(&zone.as_str())) {
-            notes.push(
-                "the environment variable TZ does not change local time. The sandbox has no time \
-                 zone data, so local time stays UTC. Include the time zone data in the component. \
-                 Then select the time zone by name in the handler's code"
-                    .to_owned(),
-            );
-        }
+        notes.extend(spec.attributes.time_zone_warning().map(|it| it.to_string()));
         notes
     }
 }

@@ -39,6 +39,7 @@ mod directory;
 pub mod fuzzing;
 mod inspect;
 mod introspect;
+mod load_warnings;
 mod loader;
 mod main_thread;
 mod manifest;

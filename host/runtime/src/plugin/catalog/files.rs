@@ -81,7 +81,7 @@ impl Catalog {
             if entry.wanted.as_ref() != Some(candidate) {
                 if let Ok(definitions) = &candidate.definitions {
                     let warn = |text| Action::Warn(format!("plugin \"{plugin}\": {text}"));
-                    actions.extend(definitions.header_warnings.iter().map(warn));
+                    actions.extend(definitions.load_warnings().into_iter().map(warn));
                 }
                 let text = candidate.manifest_text.as_deref();
                 if text.is_some_and(|text| text.trim().is_empty()) {
