@@ -161,12 +161,11 @@ fn stuck_run(
     let id = schedule.skipped_for.or(last_runs.get(queue).copied())?;
     let run = catalog.shared.store.find(queue, id).ok()??;
     // A restart forgets the skipped runs, but the schedule's position still shows them.
-    let since = schedule.skipped_since.filter(|it| wall.since(*it) > limit);
-    let since = since.or_else(|| {
-        let put = catalog.shared.to_wall(run.message.header.put_time);
-        let next = schedule.timetable.next(put)?;
-        (last_runs.get(queue) == Some(&id) && next <= schedule.position.last).then_some(next)
-    })?;
+    let put = catalog.shared.to_wall(run.message.header.put_time);
+    let next = schedule.timetable.next(put);
+    let is_latest = last_runs.get(queue) == Some(&id);
+    let first = next.filter(|it| is_latest && *it <= schedule.position.last);
+    let since = first.into_iter().chain(schedule.skipped_since).min()?;
     // Skipping is meant for a handler that takes long, and the task's deadline limits that time.
     let is_running = run.state == MessageState::InUnit
         && entry.gate.running() > 0

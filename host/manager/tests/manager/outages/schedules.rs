@@ -86,7 +86,11 @@ fn a_stuck_run_that_makes_the_schedule_skip_raises_an_alarm() {
     let mut rig = stuck();
     pass(&mut rig, STEPS, &mut |_| {});
     let since = rig.alarm("schedule-stopped").expect("an alarm").since;
+    let detail = rig.alarm("schedule-stopped").expect("an alarm").detail;
     let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
     pass(&mut rig, 1, &mut |_| {});
     assert_eq!(rig.alarm("schedule-stopped").expect("kept").since, since);
+    // The alarm still names the first skipped run after further runs are skipped.
+    pass(&mut rig, STEPS, &mut |_| {});
+    assert_eq!(rig.alarm("schedule-stopped").expect("kept").detail, detail);
 }
