@@ -45,6 +45,7 @@ use crate::scheduler::inheritance::Inheritance;
 use crate::scheduler::machines::{HostMachine, Machines};
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::recent_losses;
+use crate::scheduler::restarts::Restarts;
 use crate::scheduler::retention::{RecordRetention, Retention};
 use crate::scheduler::rollouts::Rollouts;
 use crate::scheduler::stale_marks::StaleMarks;
@@ -245,6 +246,7 @@ impl Manager {
         let pauses = config.starts_paused;
         let mut manager = Self::new(config, task_host, checkpoint.alarms, rollouts, &handle);
         recent_losses::restore(&mut manager.cx, &mut manager.stalls, checkpoint.losses);
+        manager.checkpoints.restarts = Restarts::after(checkpoint.short_runs, manager.shared.now());
         manager.stalls.resume(&manager.cx);
         manager.cx.consumed = ConsumedQueues::recover(&recovered);
         manager.take_over(&recovered, &suspects, pauses).await?;
@@ -312,7 +314,7 @@ impl Manager {
             stalls: Default::default(),
             dead_letters: Default::default(),
             store_state: Default::default(),
-            checkpoints: Checkpoints { next: now },
+            checkpoints: Checkpoints::new(now),
             retention: RecordRetention {
                 policy: config.retention,
                 next_check: now,

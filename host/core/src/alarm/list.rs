@@ -87,7 +87,8 @@ alarms! {
          schedule's next run is due";
     /// A plugin was refused and quarantined.
     Quarantined = "quarantined",
-        "see oncue plugin show {name} for the reason, and deploy a corrected version";
+        "see oncue plugin show {name} for the reason. If the reason includes a fix, follow it. \
+         Otherwise, deploy a corrected version";
     /// A plugin was built with a toolchain that can silently drop a handler's work. With this
     /// toolchain version or build configuration, the host cannot detect when that happens.
     UnguardedToolchain = "unguarded-toolchain",
@@ -103,9 +104,10 @@ alarms! {
     StoreStopped = "store-stopped",
         "if the store's files were truncated, deleted, moved or replaced, try oncue backup before \
          you stop the host, which may still be able to read them. Then stop the host, and put the \
-         files back or restore a backup. If the disk is full, free disk space or inodes (for a \
-         shared store, also on the database server), but do not delete the store's files, which \
-         hold messages. If the disk reported an error, check the disk and restart the host";
+         files back or restore a backup, unless the host's log says that the commits were saved. \
+         If the disk is full, free disk space or inodes (for a shared store, also on the database \
+         server), but do not delete the store's files, which hold messages. If the disk reported \
+         an error, check the disk and restart the host";
     /// The store has detected corrupt data since the host started.
     StoreDamaged = "store-damaged",
         "if the damage is only in a host's local copy of a shared (PostgreSQL) store, do not \
@@ -134,7 +136,8 @@ alarms! {
     /// breaker has opened. The queues that use the target are not processed meanwhile.
     CircuitOpen = "circuit-open",
         "see why calls fail (oncue tasks --failed). Deliveries resume when a probe (a test \
-         delivery) succeeds. To send a probe now, run oncue target probe {name}";
+         delivery) succeeds. To send a probe now, run oncue target probe {name}. If a plugin is \
+         being rolled out and only its new version succeeds, run oncue plugin promote";
     /// Messages are waiting, but neither the host nor any worker meets the requirements for running
     /// their handler.
     NoWorker = "no-worker",
@@ -281,6 +284,11 @@ alarms! {
         "if the queue was deleted, run oncue queue define {name}, or remove the schedule from the \
          plugin's manifest. If the queue or the host is paused, resume it. If runs are skipped, \
          finish or remove the earlier run (oncue browse {name})";
+    /// The host keeps restarting or failing over, which keeps other alarms from being raised.
+    RestartLoop = "restart-loop",
+        "to find out why the host keeps stopping, read its log and its supervisor's log, and check \
+         for out-of-memory kills and failed health checks. Look for stalled queues with oncue \
+         queue list. This alarm clears when the host has run for six minutes";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -350,6 +358,7 @@ impl Alarm {
             | Self::RepeatedDeferrals
             | Self::MessagesDropped
             | Self::ScheduleStopped
+            | Self::RestartLoop
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

@@ -26,9 +26,15 @@ const EXPIRY_MEMORY: Millis = 3_600_000;
 
 /// How long an empty queue can still count as failing after its last failed attempt.
 ///
-/// This applies only if a handler or consumer may be removing the queue's dead letters, which would
-/// make the queue look healthy.
+/// This applies only if the failed messages may leave no dead letters behind, which would make the
+/// queue look healthy. See [`Observation::may_be_drained`].
 const FAILURE_MEMORY: Millis = 60_000;
+
+/// How long `queue-failing` stays raised on a declared queue after its last failed attempt.
+///
+/// The failed messages may be waiting on a retry queue. The extra minute covers a time to live of
+/// exactly one hour.
+const DECLARED_MEMORY: Millis = EXPIRY_MEMORY + FAILURE_MEMORY;
 
 /// The length of a [`Streak`] at which the queue counts as failing. One or two bad messages on a
 /// quiet queue are not an outage.
@@ -75,11 +81,13 @@ pub struct Observation<'a> {
     pub facts: Facts<'a>,
     /// The number of attempts that have failed since the last check.
     pub failures: u8,
-    /// Whether a handler or consumer may be removing this queue's dead letters. If so, an absence
-    /// of dead letters does not show that the queue is healthy.
+    /// Whether this queue's failed messages may be consumed elsewhere, forwarded or discarded. If
+    /// so, an absence of dead letters does not show that the queue is healthy.
     ///
     /// Ignored unless an attempt has failed or `was_failing` is true.
     pub may_be_drained: bool,
+    /// Whether a client declared the queue.
+    pub is_declared: bool,
     /// Whether external consumers have been getting messages from the queue.
     pub has_consumers: bool,
     /// Whether the queue is a delay queue or a buffer, whose messages are meant to wait.
@@ -249,10 +257,15 @@ impl Stall {
         if has_failed && seen.may_be_drained && self.first_failure.is_none() {
             self.extend_streak(ran);
         }
+        let is_raised = self.is_failing || seen.was_failing;
+        let has_streak = self.streak.is_some_and(|it| it.length >= FAILING_STREAK);
         // Infrequent failures are remembered for longer, so that the alarm lasts between them.
-        let memory = match self.streak {
-            Some(streak) if streak.length >= FAILING_STREAK => EXPIRY_MEMORY,
-            _ => FAILURE_MEMORY,
+        let memory = if seen.is_declared && is_raised {
+            DECLARED_MEMORY
+        } else if has_streak {
+            EXPIRY_MEMORY
+        } else {
+            FAILURE_MEMORY
         };
         self.last_failure
             .take_if(|time| ran.saturating_sub(*time) >= memory);
@@ -263,11 +276,18 @@ impl Stall {
         // One or two bad messages cannot fail this often, even if they use up their attempts.
         let attempts = seen.facts.attributes.backout_threshold.max(1);
         let is_burst = self.failures / attempts >= u32::from(FAILING_STREAK);
-        if counts.depth() <= counts.delayed && !has_expired && self.last_failure.is_none() {
-            self.first_failure = None;
-            return None;
+        if counts.depth() <= counts.delayed && !has_expired {
+            if self.last_failure.is_none() {
+                self.first_failure = None;
+                return None;
+            }
+            // Clients routinely reject a bad message, and two of those are not an outage.
+            let is_repeated = has_streak || self.failures >= u32::from(FAILING_STREAK);
+            if seen.is_declared && !is_raised && !is_repeated {
+                self.first_failure.get_or_insert(ran);
+                return None;
+            }
         }
-        let is_raised = self.is_failing || seen.was_failing;
         // A first retry that is still running is no evidence that the queue keeps failing.
         if !(is_raised || has_failed || is_burst || counts.retrying > 0 || has_expired) {
             return None;

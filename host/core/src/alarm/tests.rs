@@ -132,6 +132,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "repeated-deferrals",
             "messages-dropped",
             "schedule-stopped",
+            "restart-loop",
         ]
     );
     for alarm in Alarm::ALL {
@@ -147,6 +148,8 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             .cure("orders")
             .contains("oncue explain orders;")
     );
+    assert!(Alarm::CircuitOpen.cure("mail").contains("plugin promote"));
+    assert!(Alarm::Quarantined.cure("echo").contains("includes a fix"));
     assert!(Alarm::DepthHigh.cure("orders").contains("add consumers"));
     assert!(Alarm::HeldByError.cure("orders").contains("missing secret"));
     assert!(

@@ -412,7 +412,7 @@ impl Declared<'_> {
         for queue in names.iter().filter_map(|it| self.shared.queue_state(it)) {
             let owner = queue.declared.as_ref().and_then(|it| it.owner.as_ref());
             if owner == Some(connection) {
-                self.shared.begin_deletion(&queue, None);
+                self.shared.delete_with_owner(&queue);
             }
         }
         names

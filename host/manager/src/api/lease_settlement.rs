@@ -198,6 +198,8 @@ impl Leases<'_> {
             match one.outcome {
                 Outcome::Ack => queue.note_success(),
                 Outcome::Return => shared.consumers.note_returned(&queue, id, shared.now()),
+                // Any other rejection was counted when its dead letter was built.
+                Outcome::Reject if queue.has_dead_letter_exchange() => queue.note_failure(),
                 Outcome::Reject => {}
             }
         }

@@ -234,7 +234,8 @@ impl QueueState {
         }
     }
 
-    pub(super) fn note_failure(&self) {
+    /// Counts a failed attempt for the `queue-failing` alarm.
+    pub(crate) fn note_failure(&self) {
         let order = Ordering::Relaxed;
         let _ = (self.failures).fetch_update(order, order, |count| count.checked_add(1));
     }

@@ -14,6 +14,7 @@ use oncue_core::time::{Millis, Timestamp};
 
 use super::alarm_queues::AlarmQueues;
 use super::catalog::Catalog;
+use super::store_state::stop_fix;
 use crate::contract::status::{AlarmView, AlarmsView, HostEvent};
 use crate::queues::ManagerState;
 
@@ -278,7 +279,10 @@ fn alarm_view(
         target,
         since: shared.to_wall(since),
         detail,
-        cure: cure(shared, subject, *alarm),
+        cure: match alarm {
+            Alarm::StoreStopped => stop_fix(shared.store.status().stopped),
+            _ => cure(shared, subject, *alarm),
+        },
         needs_a_person: match alarm {
             Alarm::MessagesInDoubt => shared.databases.needs_operator.load(Ordering::Relaxed),
             _ => alarm.needs_a_person(),
@@ -364,6 +368,12 @@ fn cure_after_expiry(shared: &ManagerState, queue: &QueueName, alarm: Alarm) -> 
     // inspect, and for a transmission queue, which has no handler.
     let state = shared.queue_state(queue)?;
     match alarm {
+        Alarm::QueueFailing if state.depth() == 0 && state.declared.is_some() => Some(format!(
+            "find out why the queue's consumers or handler fail or reject every message. Run \
+             oncue queue show {queue} to see how many messages were dead-lettered or dropped; put \
+             dropped or expired messages again if they are still needed. This alarm clears when a \
+             message succeeds, or about an hour after the last failure"
+        )),
         Alarm::QueueFailing if state.depth() == 0 => Some(
             "see the last failure (oncue queue list) and fix its cause. The failed messages have \
              become dead letters or have expired; put expired messages again if they are still \

@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use super::alarms::RaisedTimes;
 use super::context::Context;
+use super::progress_alarms::Stalls;
 use super::recent_losses::{self, SavedLosses};
+use super::restarts::{Restarts, ShortRuns};
 use super::rows::{find, read, row};
 use crate::contract::error::ApiError;
 use crate::contract::time::TimeNote;
@@ -35,6 +37,9 @@ pub(crate) struct Checkpoint {
     pub(crate) alarms: RaisedTimes,
     #[serde(deserialize_with = "SavedLosses::or_none")]
     pub(crate) losses: SavedLosses,
+    /// The recent restarts. Absent once the host has run for long enough.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) short_runs: Option<ShortRuns>,
 }
 
 impl Checkpoint {
@@ -61,10 +66,25 @@ fn modified(file: &Path) -> Option<Timestamp> {
 
 /// The timer for periodically writing a [`Checkpoint`] to the store.
 pub(crate) struct Checkpoints {
-    pub(crate) next: Timestamp,
+    next: Timestamp,
+    pub(crate) restarts: Restarts,
 }
 
 impl Checkpoints {
+    pub(crate) fn new(now: Timestamp) -> Self {
+        Self {
+            next: now,
+            restarts: Restarts::default(),
+        }
+    }
+
+    /// Raises or clears `restart-loop`, and makes a checkpoint due if the alarm has changed.
+    pub(super) fn check_restarts(&mut self, cx: &mut Context, stalls: &Stalls, now: Timestamp) {
+        if self.restarts.check(cx, stalls, now) {
+            self.next = now;
+        }
+    }
+
     /// Takes a checkpoint and schedules the next one. Returns the store write that saves the
     /// checkpoint, which the caller must commit.
     pub(super) fn row(&mut self, cx: &mut Context, now: Timestamp) -> RecordChange {
@@ -74,6 +94,7 @@ impl Checkpoints {
             time: cx.shared.time.note(cx.shared.clock.as_ref()),
             alarms: cx.alarms.raised_times(),
             losses: recent_losses::save(cx, now),
+            short_runs: self.restarts.save(now),
         };
         row(RecordKind::Host, ROW, &checkpoint)
     }
@@ -93,10 +114,11 @@ impl Checkpoints {
         }
     }
 
-    /// Saves the current time and the raised alarms in the store, if a checkpoint is due.
+    /// Checks for a restart loop, and then writes a checkpoint if one is due.
     ///
     /// Also passes the time to the store, which needs it to delete expired idempotency keys.
-    pub(super) fn write_if_due(&mut self, cx: &mut Context, now: Timestamp) {
+    pub(super) fn sweep(&mut self, cx: &mut Context, stalls: &Stalls, now: Timestamp) {
+        self.check_restarts(cx, stalls, now);
         // After a crash, the next run has to know which sent alarms are still to be cleared.
         let is_due = now >= cx.alarms.receivers.last_sent.unwrap_or(self.next);
         if is_due || recent_losses::has_unsaved(cx) {

@@ -13,13 +13,14 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::Recovered;
 
-use super::declared::is_temporary;
 use super::rows::{delete_row, host_rows, row};
 use crate::queues::QueueState;
+use crate::queues::declared::is_disposable;
 
 const ROW_PREFIX: &str = "consumed/";
 
-/// How long after a consumer's last request a new stall on a retry queue is still attributed to it.
+/// How long after a consumer's last request a new stall is still attributed to the consumer, on a
+/// queue with a dead-letter exchange.
 const CONSUMER_LINGER: Millis = 60_000;
 
 /// The queues that external consumers have used.
@@ -28,8 +29,9 @@ pub(crate) struct ConsumedQueues {
     known: BTreeSet<QueueName>,
     /// The queues that have had a consumer, but are not yet marked as such in the store.
     unsaved: BTreeSet<QueueName>,
-    /// The retry queues that have a working consumer, or had one when their stall began. The stored
-    /// mark does not show this, because a single get by an operator sets it for good.
+    /// The queues with a dead-letter exchange that have a working consumer, or had one when their
+    /// stall began. The stored mark does not show this, because a single get by an operator sets it
+    /// for good.
     served: BTreeSet<QueueName>,
 }
 
@@ -62,14 +64,15 @@ impl ConsumedQueues {
             && entry.definition.origin("alarm-oldest") == Origin::Default
     }
 
-    /// Returns whether a retry queue has a working consumer, or had one when its stall began.
+    /// Returns whether a queue with a dead-letter exchange has a working consumer, or had one when
+    /// its stall began.
     pub(super) fn is_served(&self, entry: &QueueEntry, is_stalled: bool, now: Timestamp) -> bool {
         self.served.contains(&entry.name) && (is_stalled || is_in_use(entry, now))
     }
 
-    /// Updates whether a retry queue is served. Set `is_working` if a consumer is subscribed, or
-    /// has completed a message since the last call.
-    pub(super) fn observe_retry_queue(
+    /// Updates whether a queue with a dead-letter exchange is served. Set `is_working` if a
+    /// consumer has shown since the last call that it serves the queue.
+    pub(super) fn observe_service(
         &mut self,
         entry: &QueueEntry,
         is_working: bool,
@@ -89,7 +92,7 @@ impl ConsumedQueues {
         if is_used_in_this_run(entry)
             && !self.known.contains(&entry.name)
             && (!entry.name.is_reserved() || entry.name.is_dead_letter())
-            && !is_temporary(state)
+            && !state.declaration().is_some_and(is_disposable)
         {
             self.known.insert(entry.name.clone());
             self.unsaved.insert(entry.name.clone());

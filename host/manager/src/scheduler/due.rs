@@ -187,7 +187,7 @@ impl DueMessages {
                     };
                 }
                 note_expiry(cx, stalls, &queue, &message, due.was_leased);
-                let maybe_in_flight = due.was_leased || self.scans.may_have_missed(&message);
+                let maybe_in_flight = due.was_leased || was_held(cx, self.scans, &queue, &message);
                 self.log.note(cx, stalls, &queue, &message, maybe_in_flight);
                 cx.shared.metrics.expired.add(1);
                 Disposition::Remove
@@ -251,6 +251,13 @@ fn note_expiry(
     stalls.message_expired(cx, queue, message.attempts.deferred_since.is_some());
 }
 
+/// Returns whether an expired message may have been held without a lease, or was returned by a
+/// consumer.
+fn was_held(cx: &Context, scans: ExpiryScans, queue: &QueueName, message: &Message) -> bool {
+    let sequence = message.header.id.sequence;
+    scans.may_have_missed(message) || cx.shared.consumers.was_returned(queue, sequence)
+}
+
 /// Returns whether a client declared `queue`, and its expired messages are deleted instead of being
 /// dead-lettered.
 fn drops_declared_expiries(cx: &Context, queue: &QueueName) -> bool {
@@ -303,7 +310,7 @@ fn claim_batch(
             }
             let queue = due.queue.clone();
             if drops_declared_expiries(cx, &queue) {
-                let maybe_in_flight = (due.was_leased || scans.may_have_missed(&due.message))
+                let maybe_in_flight = (due.was_leased || was_held(cx, scans, &queue, &due.message))
                     && !has_declared_ttl(cx, &queue);
                 log.note(cx, stalls, &queue, &due.message, maybe_in_flight);
             }

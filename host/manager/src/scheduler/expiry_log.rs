@@ -32,8 +32,8 @@ impl Expiries {
         let Self { count, ids } = self;
         if count > 0 {
             tracing::warn!(%queue, count, ?ids, "deleted messages that expired after a redrive, a \
-                 resend, a failed attempt or a deferral, while in flight or on their way to the \
-                 queue, or while their queue was held or was not being processed");
+                 resend, a return, a failed attempt or a deferral, while in flight or on their way \
+                 to the queue, or while their queue was held or was not being processed");
         }
     }
 }
@@ -51,7 +51,8 @@ impl ExpiryLog {
     /// Records that `message` is being deleted because it has expired. Raises `messages-dropped` if
     /// the message was redriven or resent.
     ///
-    /// Set `maybe_in_flight` if a consumer or task may have held the message when it expired.
+    /// Set `maybe_in_flight` if a consumer or task may have held the message when it expired, or if
+    /// a consumer had returned it.
     pub(super) fn note(
         &mut self,
         cx: &Context,

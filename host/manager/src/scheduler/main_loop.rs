@@ -171,7 +171,7 @@ impl Manager {
         }
         self.homes.sweep(cx, now);
         cx.alarms.expire_previous(&cx.catalog, started, now);
-        self.checkpoints.write_if_due(cx, now);
+        self.checkpoints.sweep(cx, &self.stalls, now);
         self.machines.lend_fuel_of_waiting(cx);
         self.machines.sweep(cx, now);
     }

@@ -38,6 +38,7 @@ pub mod plugins;
 pub(crate) mod progress_alarms;
 pub(crate) mod recent_losses;
 pub mod recovery;
+pub(crate) mod restarts;
 pub mod retention;
 pub(crate) mod rollouts;
 pub(crate) mod rows;

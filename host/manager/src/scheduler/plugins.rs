@@ -362,6 +362,8 @@ fn check_plugin_alarm(cx: &mut Context, plugin: &PluginName, now: Timestamp) {
         Some(PluginState::Quarantined { reason, .. }) => {
             Some(format!("plugin \"{plugin}\" is quarantined: {reason}"))
         }
+        // A replacement has not ended the quarantine until it has loaded.
+        Some(PluginState::Compiling) => return,
         _ => None,
     };
     cx.set_alarm(subject, Alarm::Quarantined, reason, now);

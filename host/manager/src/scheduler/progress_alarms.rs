@@ -42,6 +42,8 @@ pub(crate) struct Stalls {
     /// The queues that were stalled when the host restarted, but have since processed a message.
     /// Their old `no-progress` alarm must not be raised again.
     recovered: BTreeSet<QueueName>,
+    /// The queues that have been logged as presumed delay queues since their last success.
+    presumed_delay: BTreeSet<QueueName>,
 }
 
 /// The alarms that already explain why a queue's messages are not being processed. They take
@@ -79,11 +81,11 @@ impl Stalls {
         let entry = cx.catalog.queues.get(queue);
         if let Some(entry) = entry {
             cx.consumed.observe(entry, state);
-            if state.declaration().is_some_and(is_retry_queue) {
-                let is_working = has_succeeded || cx.shared.consumers.count(queue) > 0;
+            if state.has_dead_letter_exchange() {
+                let is_working = has_working_consumer(cx, state, has_succeeded);
                 let is_stalled = !has_succeeded && self.by_queue.contains_key(queue);
                 cx.consumed
-                    .observe_retry_queue(entry, is_working, is_stalled, now);
+                    .observe_service(entry, is_working, is_stalled, now);
             }
         }
         let Some(entry) = entry.filter(|_| !has_succeeded) else {
@@ -94,15 +96,15 @@ impl Stalls {
             stall.streak = self.streaks.remove(queue);
         }
         // The queue's new home reports on it from now on.
-        stall
-            .missed
-            .take_if(|_| entry.attributes.home_elsewhere(&cx.shared.name).is_some());
+        let has_moved = || entry.attributes.home_elsewhere(&cx.shared.name).is_some();
+        stall.missed.take_if(|_| has_moved());
         let has_missed = stall.missed.is_some();
         let seen = Observation {
             queue,
             facts: cx.catalog.facts(entry),
             failures,
-            may_be_drained: (has_failed || was_failing) && may_be_drained(cx, entry),
+            may_be_drained: (has_failed || was_failing) && may_be_drained(cx, entry, state),
+            is_declared: state.declared.is_some(),
             // People get single replies and dead letters without meaning to consume the rest.
             has_consumers: has_consumers(cx, entry) && !dead_letters.has_only_dead_letters(queue),
             may_wait: cx.consumed.may_wait(entry, state.declaration()),
@@ -127,6 +129,11 @@ impl Stalls {
             self.streaks.insert(queue.clone(), streak);
         }
         cx.report_alarms(queue, changes.into_iter().flatten(), now);
+    }
+
+    /// Returns whether no queue is tracked as stalled or failing.
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_queue.is_empty()
     }
 
     /// Schedules an alarm check for each queue that had the `queue-failing` alarm before the host
@@ -166,15 +173,29 @@ impl Stalls {
             let stall = self.by_queue.entry(queue.clone()).or_default();
             stall.expiring_since = expiring_since;
         }
-        if !is_delay_queue(cx, entry, self.by_queue.contains_key(queue))
-            && (was_deferred
-                || expiring_since.is_some()
-                || is_missed(&facts, is_awaited(entry), now))
+        if is_delay_queue(cx, entry, self.by_queue.contains_key(queue)) {
+            self.warn_if_abandoned(cx, entry);
+        } else if was_deferred
+            || expiring_since.is_some()
+            || is_missed(&facts, is_awaited(entry), now)
         {
             // A channel reports no successes, so its outage lasts only while it cannot send.
             let was_blocked =
                 entry.attributes.usage == Usage::Transmission || is_blocked(cx, entry);
             self.remember_missed(cx.ran, queue, was_blocked);
+        }
+    }
+
+    /// Logs one warning if a presumed delay queue has had a consumer. It may be a work queue whose
+    /// consumer is gone, but an alarm would be false for a delay queue that was only inspected.
+    fn warn_if_abandoned(&mut self, cx: &Context, entry: &QueueEntry) {
+        if has_consumers(cx, entry)
+            && entry.attributes.alarm_oldest.is_some()
+            && self.presumed_delay.insert(entry.name.clone())
+        {
+            tracing::warn!(queue = %entry.name,
+                "messages are expiring to the dead-letter exchange of a queue that no longer has a \
+                 consumer; start its consumers, or set alarm-oldest to never on a delay queue");
         }
     }
 
@@ -223,6 +244,7 @@ impl Stalls {
     pub(super) fn end(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
         self.streaks.remove(queue);
         self.expiry_runs.remove(queue);
+        self.presumed_delay.remove(queue);
         if let Some(stall) = self.by_queue.remove(queue) {
             self.newly_expired.remove(queue);
             cx.losses.forget_expiries(queue);
@@ -231,12 +253,25 @@ impl Stalls {
     }
 }
 
+/// Returns whether a consumer is subscribed to the queue, or has just completed a message on a
+/// retry queue. On other queues, a completed get may be an operator's inspection.
+fn has_working_consumer(cx: &Context, state: &QueueState, has_succeeded: bool) -> bool {
+    cx.shared.consumers.count(&state.name) > 0
+        || (has_succeeded && state.declaration().is_some_and(is_retry_queue))
+}
+
 fn has_consumers(cx: &Context, entry: &QueueEntry) -> bool {
     cx.consumed.contains(entry) && !entry.name.is_reserved()
 }
 
-/// Returns whether a handler or consumer may be processing the queue's dead letters.
-fn may_be_drained(cx: &Context, entry: &QueueEntry) -> bool {
+/// Returns whether the queue's failed messages may leave no dead letters behind, because they are
+/// forwarded, discarded or consumed elsewhere.
+fn may_be_drained(cx: &Context, entry: &QueueEntry, state: &QueueState) -> bool {
+    // Without a dead-letter exchange, a declared queue discards what its consumers reject.
+    let is_for_consumers = entry.attributes.process.is_none() || cx.consumed.contains(entry);
+    if state.has_dead_letter_exchange() || (state.declared.is_some() && is_for_consumers) {
+        return true;
+    }
     // A queue's own backout queue is assumed to be consumed. It may be on another queue manager,
     // where its consumers cannot be seen from here.
     // One manual get marks a queue as consumed for good. Dead letters that stay raise other alarms.
@@ -250,20 +285,15 @@ fn may_be_drained(cx: &Context, entry: &QueueEntry) -> bool {
 /// a dead-letter exchange.
 fn is_delay_queue(cx: &Context, entry: &QueueEntry, is_stalled: bool) -> bool {
     // A queue qualifies if it has a dead-letter exchange and no handler, and an operator has not
-    // paused or disabled it. With `x-message-ttl`, it must also have no working consumer.
+    // paused or disabled it. It must also have no working consumer.
     let is_served = || {
         cx.shared.consumers.count(&entry.name) > 0
             || cx.consumed.is_served(entry, is_stalled, cx.shared.now())
     };
-    let has_exchange = |state: &QueueState| {
-        let declaration = state.declaration();
-        declaration.is_some_and(|it| {
-            it.arguments.dead_letter_exchange.is_some() && !(is_retry_queue(it) && is_served())
-        })
-    };
     let state = cx.shared.queue_state(&entry.name);
     entry.attributes.process.is_none()
-        && state.is_some_and(|it| has_exchange(&it))
+        && state.is_some_and(|it| it.has_dead_letter_exchange())
+        && !is_served()
         && !is_stopped(&cx.catalog.facts(entry))
 }
 

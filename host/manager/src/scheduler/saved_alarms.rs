@@ -42,6 +42,7 @@ impl Manager {
         self.dead_letters.check(cx, now);
         check_clock_alarm(cx, now);
         check_damage_alarm(cx, now);
+        self.checkpoints.check_restarts(cx, &self.stalls, now);
         let store = &mut self.store_state;
         store.host_alarms.check(cx, store.stopped, now);
         self.channels.sweep(cx);

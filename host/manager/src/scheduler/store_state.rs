@@ -121,13 +121,29 @@ impl StoreState {
 /// Returns the detail of the `store-stopped` alarm.
 fn stop_detail(why: StopReason) -> String {
     let cause = match why {
-        StopReason::Full => "its disk is full or nearly full",
+        StopReason::Full => "its disk is full or nearly full, or a quota or file limit was reached",
+        StopReason::Damaged => "a flush failed on corrupt data",
         StopReason::SyncFailed => "a write or sync to its disk failed",
         StopReason::Missing => "its directory or files were truncated, deleted, moved or replaced",
         StopReason::Unconfirmed | StopReason::Moved => "this host may no longer own it",
         StopReason::Closed => "it was closed",
     };
     format!("the store is not accepting writes, because {cause}")
+}
+
+/// Returns the advice of the `store-stopped` alarm for the store's current stop reason.
+pub(super) fn stop_fix(why: Option<StopReason>) -> String {
+    let fix = match why {
+        Some(StopReason::Full) => {
+            "free disk space or inodes (for a shared store, also on the database server), but do \
+             not delete the store's files, which hold messages. If the disk has free space, check \
+             store-reserve, the disk quota, and the limits on file size and open files"
+        }
+        Some(StopReason::Damaged) => "follow the advice of the alarm store-damaged",
+        Some(StopReason::SyncFailed) => "check the disk and restart the host",
+        _ => return Alarm::StoreStopped.cure(""),
+    };
+    fix.to_owned()
 }
 
 /// Raises the `store-damaged` alarm if the store has detected corrupt data. The alarm stays raised

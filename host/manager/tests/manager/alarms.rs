@@ -225,6 +225,8 @@ fn a_quarantined_plugin_rings_until_a_good_version_comes() {
         .unwrap();
     rig.update(update("q", bad("no export"), &[], &[("q", &[])]))
         .unwrap();
+    rig.update(update("q", PluginState::Compiling, &[], &[("q", &[])]))
+        .unwrap();
     assert_eq!(reported(&mut events), ["quarantined"]);
     assert_eq!(raised(&mut rig), about("quarantined", "q"));
     rig.plugin("q", &[], &[("q", &[])]);

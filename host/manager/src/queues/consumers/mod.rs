@@ -183,6 +183,14 @@ impl ConsumerTable {
         }
     }
 
+    /// Returns whether a consumer is known to have returned the message without acknowledging it.
+    pub(crate) fn was_returned(&self, queue: &QueueName, message: Sequence) -> bool {
+        self.get(queue).is_some_and(|subscribers| {
+            let past = subscribers.state.lock().redeliveries.of(message);
+            past.is_some_and(|past| past.returns > 0)
+        })
+    }
+
     /// Records that a consumer released a leased message back to its queue.
     ///
     /// A release is not a failed attempt, so the message could be redelivered forever unnoticed. An

@@ -525,6 +525,10 @@ impl Settlement {
             let event = Event::once(EventKind::Acknowledged, now, None);
             let has_failed = held.attempts.backout_count > 0 || !held.is_on_origin();
             shared.history.note_end(&held.history, has_failed, event);
+        } else if queue.declared.is_some()
+            && matches!(disposition, Disposition::Remove | Disposition::Move { .. })
+        {
+            queue.note_failure();
         }
         shared
             .consumers

@@ -88,7 +88,7 @@ impl ManagerState {
         };
         let arguments = &declared.declaration.arguments;
         if arguments.dead_letter_exchange.is_none() && !declared.may_be_outdated {
-            reservations.note_discard(&queue.name, reason, false);
+            reservations.note_drop(&queue.name, reason, &message.header);
             if matches!(reason, DeathReason::DeliveryLimit) {
                 let loss = Tally::Loss(queue.name.clone(), Loss::DeliveryLimit);
                 reservations.tallies.push(loss);

@@ -9,6 +9,7 @@ mod body_sizes;
 mod dead_letter_limits;
 mod dead_lettering;
 mod deletion_cause;
+mod drop_log;
 mod length;
 mod losses;
 mod outdated;
@@ -39,6 +40,8 @@ use parking_lot::Mutex;
 pub(crate) use admission::{Admission, show_own_expiry};
 pub(crate) use body_sizes::BodySizes;
 pub(crate) use deletion_cause::DeletionCause;
+use drop_log::DropLog;
+pub(crate) use drop_log::is_disposable;
 use length::Limit;
 pub(crate) use length::Reservations;
 pub(crate) use losses::Loss;
@@ -239,6 +242,7 @@ impl QueueState {
 pub(crate) struct Discards {
     pub(crate) dead_lettered: AtomicU64,
     pub(crate) dropped: AtomicU64,
+    log: Mutex<DropLog>,
 }
 
 /// A message that is waiting for the scheduler to drop or dead-letter it. It is claimed in the
@@ -436,7 +440,8 @@ impl ManagerState {
         };
         if !is_reply_queue(queue, &declared.declaration) && !queue.is_deleting() {
             declared.deletion_cause.get_or_init(|| cause);
-            self.report_expired_bindings(queue, cause);
+            self.report_deleted_bindings(queue, cause);
+            self.report_unread_drops(queue, cause);
         }
         self.begin_deletion(queue, None);
     }

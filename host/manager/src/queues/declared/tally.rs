@@ -4,7 +4,7 @@
 //! that is committed may count.
 
 use oncue_core::declared::DeathReason;
-use oncue_core::message::DeadLetterReason;
+use oncue_core::message::{DeadLetterReason, Header};
 use oncue_core::names::QueueName;
 
 use super::Reservations;
@@ -26,6 +26,8 @@ pub(super) enum Tally {
         queue: QueueName,
         reason: DeathReason,
         is_routed: bool,
+        /// Whether a persistent message was dropped by a queue without a dead-letter exchange.
+        is_persistent_drop: bool,
     },
     /// A queue dropped a message unexpectedly, which raises the `messages-dropped` alarm.
     Loss(QueueName, Loss),
@@ -42,6 +44,18 @@ impl Reservations {
             queue: queue.clone(),
             reason,
             is_routed,
+            is_persistent_drop: false,
+        });
+    }
+
+    /// Records that `queue` drops a message because it has no dead-letter exchange. The drop is
+    /// counted and logged once the commit succeeds.
+    pub(super) fn note_drop(&mut self, queue: &QueueName, reason: DeathReason, header: &Header) {
+        self.tallies.push(Tally::Discard {
+            queue: queue.clone(),
+            reason,
+            is_routed: false,
+            is_persistent_drop: header.persistent,
         });
     }
 
@@ -102,10 +116,16 @@ impl ManagerState {
                 queue,
                 reason,
                 is_routed,
+                is_persistent_drop,
             } => {
                 let state = self.queue_state(&queue);
                 match state.as_ref().and_then(|it| it.declared.as_deref()) {
-                    Some(declared) => self.declared.count(declared, reason, is_routed),
+                    Some(declared) => {
+                        self.declared.count(declared, reason, is_routed);
+                        if !is_routed {
+                            self.log_drop(&queue, declared, reason, is_persistent_drop);
+                        }
+                    }
                     // The totals outlive a queue that has been deleted in the meantime.
                     None if is_routed => self.declared.dead_lettered[reason as usize].add(1),
                     None => self.declared.dropped[reason as usize].add(1),

@@ -79,6 +79,8 @@ struct Deletion {
     cause: Option<DeletionCause>,
     /// Whether the deletion began without a request from a client or an operator.
     is_automatic: bool,
+    /// Whether the deletion has claimed a persistent message.
+    has_persistent: bool,
     /// The number of messages that have been destroyed, which excludes those saved as dead letters.
     destroyed: u64,
     /// The number of messages that the commit of [`Step::Clearing`] destroys if it succeeds.
@@ -117,6 +119,7 @@ impl Deletions {
             cursor: None,
             cause,
             is_automatic: waiter.is_none(),
+            has_persistent: false,
             destroyed: 0,
             destroying: 0,
             waiters: Vec::new(),
@@ -250,7 +253,9 @@ impl Deletion {
         let is_automatic = self.is_automatic;
         let is_kept = |id: MessageId| is_automatic && shared.awaits_acceptance(id);
         let kept = claimed.iter().filter(|id| is_kept(**id)).count();
-        if let Some(cause) = self.cause.take_if(|_| kept < claimed.len()) {
+        let is_routine =
+            !self.has_persistent && matches!(self.cause, Some(DeletionCause::OwnerClosed));
+        if let Some(cause) = self.cause.take_if(|_| kept < claimed.len() && !is_routine) {
             shared.report_deleted_messages(&self.queue, cause, kept as u64);
         }
         let settles = claimed.iter().map(|id| Settle {
@@ -368,6 +373,7 @@ impl Deletion {
             if shared.is_overdue(&self.queue, message) {
                 overdue.push((queue.clone(), sequence));
             } else {
+                self.has_persistent |= message.header.persistent;
                 claimed.push(message.header.id);
             }
         }
@@ -391,6 +397,7 @@ impl Deletion {
                 && !shared.is_overdue(&self.queue, &browsed.message)
                 && shared.store.take_any(owner, queue, id)?.is_some()
             {
+                self.has_persistent |= browsed.message.header.persistent;
                 claimed.push(id);
             }
         }

@@ -99,6 +99,11 @@ impl Manager {
         let catalog = &self.cx.catalog;
         let unserved = unserved_warning(catalog, entry);
         let unserved_reason = unserved.as_ref().and_then(|_| catalog.unserved(entry));
+        let declaration = queue_state.as_ref().and_then(|it| it.declaration());
+        // Messages are meant to leave a retry queue or a buffer without being processed.
+        let may_wait = self.cx.consumed.may_wait(entry, declaration)
+            && self.stalls.missed_for(self.cx.ran, &entry.name).is_none();
+        let stalled_for = self.stalls.duration(self.cx.ran, &entry.name);
         QueueView {
             name: entry.name.clone(),
             depth: u64::try_from(entry.counts.depth()).unwrap_or(0),
@@ -117,7 +122,7 @@ impl Manager {
             oldest_age: oldest.map(|oldest| now.since(oldest)),
             oldest_message_age: None,
             oldest_message_unread: None,
-            stalled_for: self.stalls.duration(self.cx.ran, &entry.name),
+            stalled_for: stalled_for.filter(|_| !may_wait),
             alarms: Vec::from_iter(self.cx.alarms.of_queue(&entry.name).chain(inherited)),
             next_scheduled: self.schedules.next_here(&self.shared, entry, now),
             warnings: queue_warnings(catalog, entry, unserved),

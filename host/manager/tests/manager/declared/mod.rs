@@ -3,6 +3,7 @@
 mod damage;
 mod dead_letters;
 mod deletion;
+mod drops;
 mod expiry;
 mod handlers;
 mod interruptions;

@@ -1,11 +1,17 @@
 //! Outages of declared queues whose waiting messages expire or are pushed out.
 
 use oncue_core::declared::ArgumentValue::{self, Integer, Text};
+use oncue_manager::ManagerConfig;
+use oncue_manager::contract::consumer::{Ending, Subscribe};
+use oncue_manager::contract::port::PutOptions;
 
 use super::consumers::{consume, get};
 use super::{STEPS, pass};
 use crate::declared::declare;
+use crate::logged::logged;
 use crate::rig::Rig;
+use crate::subscriptions::open;
+use crate::values::name;
 
 type Arguments<'a> = &'a [(&'a str, ArgumentValue<'a>)];
 
@@ -75,6 +81,54 @@ fn an_inspected_retry_queue_raises_no_alarm() {
             assert!(rig.alarm(alarm).is_none(), "{alarm}: {is_removed}");
         }
     }
+}
+
+/// Returns a manager that has restarted after a consumer used its queue "q".
+fn restarted_without_consumer(arguments: Arguments<'_>) -> Rig {
+    let mut rig = declared(arguments);
+    rig.put("q", "first");
+    consume(&mut rig);
+    pass(&mut rig, STEPS, &mut |_| {});
+    rig.reopen(ManagerConfig::default(), Vec::new())
+}
+
+#[test]
+fn a_restart_does_not_forget_the_consumer_of_a_queue_with_x_expires() {
+    let mut rig = restarted_without_consumer(&[
+        ("x-message-ttl", Integer(2_000)),
+        ("x-expires", Integer(86_400_000)),
+    ]);
+    keep_putting(&mut rig);
+    assert!(rig.alarm("no-progress").is_some());
+}
+
+#[test]
+fn a_presumed_retry_queue_is_logged_once_if_it_has_had_a_consumer() {
+    let warning = "no longer has a consumer";
+    let lines = logged(warning, || {
+        keep_putting(&mut restarted_without_consumer(DISCARDING[3]));
+    });
+    assert_eq!(lines.len(), 1, "{lines:?}");
+    let lines = logged(warning, || keep_putting(&mut declared(DISCARDING[3])));
+    assert!(lines.is_empty(), "{lines:?}");
+}
+
+#[test]
+fn messages_with_their_own_expiry_do_not_hide_that_the_consumer_is_gone() {
+    let mut rig = declared(&DISCARDING[3][1..]);
+    let mut receiver = open(&mut rig);
+    receiver.subscribe(Subscribe::new(name("q"), 0)).unwrap();
+    pass(&mut rig, 2, &mut |_| {});
+    receiver.close(Ending::Lost);
+    pass(&mut rig, 2 * STEPS, &mut |rig: &mut Rig| {
+        let options = PutOptions {
+            expiry: Some(500),
+            ..PutOptions::default()
+        };
+        rig.put_with("q", "m", options);
+        rig.advance(1_000);
+    });
+    assert!(rig.alarm("no-progress").is_some());
 }
 
 #[test]

@@ -31,6 +31,16 @@ fn a_full_disk_shows_in_check_and_in_the_metrics_and_reaches_the_alarm_queue_aft
 }
 
 #[test]
+fn the_advice_for_a_full_disk_is_only_about_space() {
+    let (mut rig, store) = Rig::faulty();
+    store.set_full(true);
+    rig.settle();
+    let cure = rig.alarm("store-stopped").unwrap().cure;
+    assert!(cure.starts_with("free disk space"), "{cure}");
+    assert!(!cure.contains("backup"), "{cure}");
+}
+
+#[test]
 fn a_damaged_store_raises_an_alarm_until_the_host_restarts() {
     let (mut rig, store) = Rig::faulty();
     store.fail_reads(Some(StoreError::Corrupt("a row".to_owned())));

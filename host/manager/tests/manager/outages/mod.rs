@@ -9,6 +9,8 @@ mod expiry;
 mod handlers;
 mod host;
 mod redriven;
+mod rejections;
+mod restarts;
 mod saved_alarms;
 mod schedules;
 

@@ -6,6 +6,7 @@ use oncue_manager::contract::consumer::Outcome::{Ack, Reject, Return};
 use oncue_manager::contract::consumer::{Ending, Subscribe};
 
 use super::{DEAD, declared, defined, deliveries, put, received, request, settle_all, subscribed};
+use crate::logged::logged;
 use crate::rig::Rig;
 
 #[test]
@@ -26,6 +27,22 @@ fn returns_keep_the_place_count_no_attempt_and_raise_an_alarm() {
     assert_eq!(rig.attempts(DEAD), (1, 0));
     rig.advance(301_000);
     assert!(rig.alarm("repeated-returns").is_none());
+}
+
+#[test]
+fn a_message_that_returns_just_before_its_expiry_is_logged() {
+    let lines = logged("deleted messages that expired", || {
+        let mut rig = defined(&[("default-expiry", "2s")]);
+        put(&mut rig, "a");
+        let mut receiver = subscribed(&mut rig, request(1));
+        assert_eq!(received(&mut rig, &mut receiver), "a");
+        rig.advance(1_900);
+        drop(receiver);
+        rig.settle();
+        rig.advance(200);
+        assert_eq!(rig.depth("in"), 0);
+    });
+    assert_eq!(lines.len(), 1);
 }
 
 #[test]
