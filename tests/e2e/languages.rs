@@ -11,6 +11,7 @@ mod kits;
 mod matrix;
 mod native;
 pub mod project;
+mod python_errors;
 mod python_imports;
 mod python_locales;
 mod python_tls;

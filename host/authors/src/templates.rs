@@ -260,6 +260,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             python!("oncue_entry/event_loop.py"),
             python!("oncue_entry/exits.py"),
             python!("oncue_entry/files.py"),
+            python!("oncue_entry/futures.py"),
             python!("oncue_entry/heap.py"),
             python!("oncue_entry/http_client.py"),
             python!("oncue_entry/immortal.py"),
@@ -273,6 +274,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             python!("oncue_entry/libraries/for_threading.py"),
             python!("oncue_entry/libraries/for_threads.py"),
             python!("oncue_entry/libraries/for_urllib3.py"),
+            python!("oncue_entry/listeners.py"),
             python!("oncue_entry/locales.py"),
             python!("oncue_entry/log_buffers.py"),
             python!("oncue_entry/log_level.py"),
@@ -343,6 +345,10 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("oncue/message.go", "go/oncue/message.go"),
             text!("oncue/postgres/driver.go", "go/oncue/postgres/driver.go"),
             text!("oncue/postgres/host.go", "go/oncue/postgres/host.go"),
+            text!(
+                "oncue/postgres/marshalers.go",
+                "go/oncue/postgres/marshalers.go"
+            ),
             text!("oncue/postgres/scan.go", "go/oncue/postgres/scan.go"),
             text!(
                 "oncue/postgres/settings.go",

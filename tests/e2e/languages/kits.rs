@@ -172,6 +172,11 @@ fn the_python_kit_does_a_handlers_usual_work() {
         kit.puts(library, "Asia/Kolkata", "05:30");
     }
     kit.puts("dateutil", "/usr/share/zoneinfo/Asia/Kolkata", "05:30");
+    for library in ["zone", "dateutil"] {
+        kit.puts(library, "posix/Asia/Kolkata", "05:30");
+    }
+    kit.puts("ambiguous", "2024-03-31T02:30", "False False");
+    kit.puts("ambiguous", "2024-10-27T02:30", "True True");
     kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
     kit.fails("awaited-future", "kit.otu", "did you mean \"kit.out\"?");
     kit.fails("unread-future", "kit.otu", "did you mean \"kit.out\"?");
@@ -207,6 +212,7 @@ fn the_go_kit_does_a_handlers_usual_work() {
     for case in [
         "goroutine",
         "worker",
+        "sleeping-worker",
         "cleanup",
         "after-func",
         "stopped-timer",

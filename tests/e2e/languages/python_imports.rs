@@ -24,7 +24,10 @@ fn import_then(lines: &str, script: &str) -> Result<(), String> {
     write("oncue_entry/__init__.py", "");
     write("../tickets.py", "import os\nPREFIX = os.urandom(4)");
     write("../meter.py", "import atexit\natexit.register(list)");
-    write("../bus.py", "import weakref\nweak = weakref.WeakSet()");
+    let bus = "import weakref\nweak, strong = weakref.WeakSet(), []\n\
+        def on(listener): strong.append(listener)\n\
+        def copy(*checks): return list(checks)";
+    write("../bus.py", bus);
     write("../billing.py", "import os\nos.getenv('BILLING_MODE')");
     write("../orjson.cpython-39-darwin.so", "");
     let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
@@ -137,6 +140,31 @@ fn listeners_of_a_discarded_import_do_not_run() {
     assert_eq!(import_then(lines, &format!("{START}\n{once}")), Ok(()));
     let said = import_then(lines, &format!("{START}\napp.bus.first()")).expect_err("stale");
     assert!(said.contains("was registered with a library"), "{said}");
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_foreign_listener_that_would_run_twice_fails_the_build() {
+    require(&["python3"]);
+    let start = "import bus, functools, json, logging";
+    let build = |line: &str| import_then(&format!("{start}\n{line}\nos.getenv('A')"), START);
+    for listener in [
+        "functools.partial(print, 'audit')",
+        "logging.getLogger('audit').info",
+        "json.dumps",
+    ] {
+        let line = format!("bus.on({listener})");
+        let said = build(&line).expect_err(listener);
+        assert!(said.contains("error: app.py:3 registers"), "{said}");
+        assert_eq!(import_then(&format!("{start}\n{line}"), START), Ok(()));
+    }
+    for harmless in [
+        "json.dumps in bus.strong or bus.on(json.dumps)",
+        "bus.strong.clear(); bus.on(functools.partial(print))",
+        "class Form: checks = bus.copy(json.dumps)\nbus.on(Form)",
+    ] {
+        assert_eq!(build(harmless), Ok(()));
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 // String comparison in the default order of Node and browsers (the root collation of Unicode), for
-// ASCII and for Latin letters with accents. The engine's own compares code points, and the tables
-// for all scripts would be larger than the engine.
+// ASCII and for its letters with common accents. The engine's own compares code points, and the
+// tables for all scripts would be larger than the engine.
 
 /** Base characters in ascending order. A capital sorts with its small letter. */
 const BASES = "\t\n\v\f\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$0123456789abcdefghijklmnopqrstuvwxyz";
@@ -24,7 +24,8 @@ function weights(text) {
     if (base < 0 && accent < 0) {
       throw new RangeError(
         `localeCompare has no order for ${JSON.stringify(character)} here, only for ASCII and ` +
-          "accented Latin letters; compare with < and >, or keys of your own",
+          "ASCII letters with a common accent, such as é, ñ or ü; compare with < and >, or " +
+          "keys of your own",
       );
     }
     if (base >= 0) bases.push(base);

@@ -22,10 +22,11 @@ const (
 func periodicHint() string {
 	if allowsPeriodicWork {
 		return "if this is periodic work, drive it with a time.Ticker that main starts, because " +
-			"oncue.AllowPeriodicWork does not cover a timer that is started or reset later"
+			"oncue.AllowPeriodicWork covers neither time.Sleep nor a timer that is started or " +
+			"reset later"
 	}
-	return "if main starts periodic work that no message depends on, call " +
-		"oncue.AllowPeriodicWork in main"
+	return "if main starts periodic work that no message depends on, drive it with a " +
+		"time.Ticker and call oncue.AllowPeriodicWork in main"
 }
 
 var (
@@ -37,12 +38,13 @@ var (
 	allowsPeriodicWork bool
 )
 
-// AllowPeriodicWork declares that no message depends on the timers, tickers and sleeping goroutines
-// that main leaves behind, such as the janitor of a cache. Messages then commit without waiting for
-// them. Call it from main.
+// AllowPeriodicWork declares that no message depends on the timers and tickers that main leaves
+// behind, such as that of a cache's janitor. Messages then commit without waiting for them. Call it
+// from main.
 //
 // A timer that is started or reset after main has returned may hold a message's work, so messages
-// still wait for it. Periodic work must therefore use a [time.Ticker], not [time.After] in a loop.
+// still wait for it. They also wait for every [time.Sleep]. Periodic work must therefore use a
+// [time.Ticker], not [time.After] or [time.Sleep] in a loop.
 //
 // Do not use it for a goroutine that buffers the work of messages and flushes it later. The
 // instance may be dropped before the flush, and that work would be lost.
@@ -77,8 +79,9 @@ func noteBackground() {
 	}
 	timers := pendingTimers()
 	for _, other := range otherGoroutines() {
-		mayAwaitTime := other.state == "sleep" || len(timers) > 0
-		if other.state == "runnable" || mayAwaitTime && !allowsPeriodicWork {
+		// A sleeping goroutine is never idle, because a message's work may be waiting for it.
+		isBusy := other.state == "runnable" || other.state == "sleep"
+		if isBusy || len(timers) > 0 && !allowsPeriodicWork {
 			background[other.id] = ""
 		} else {
 			background[other.id] = other.lines()

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from types import CoroutineType
 from typing import Any, TypeVar
 
-from . import unfinished
+from . import futures, unfinished
 from .libraries.for_threading import Workers
 from .net import transport, waiting
 
@@ -52,6 +52,7 @@ class _Loop(asyncio.BaseEventLoop):
     _default_executor: Any
     _ready: Any
     _scheduled: Any
+    _check_closed: Callable[[], None]
 
     def __init__(self) -> None:
         super().__init__()
@@ -89,8 +90,15 @@ class _Loop(asyncio.BaseEventLoop):
     def _write_to_self(self) -> None:
         """There is no other thread to be woken by."""
 
+    def create_future(self) -> asyncio.Future[Any]:
+        return futures.Future(loop=self)
+
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
-        task = super().create_task(coro, **options)
+        self._check_closed()
+        if self.get_task_factory():
+            task = super().create_task(coro, **options)
+        else:
+            task = futures.Task(coro, loop=self, **options)
         # The awaitable that closes an asynchronous generator cannot be weakly referenced.
         if isinstance(coro, CoroutineType):
             unfinished.scheduled.add(coro)
@@ -194,5 +202,6 @@ def install() -> None:
     vars(asyncio.events).update(new_event_loop=_Loop)
     vars(asyncio.runners).update(Runner=_Runner)
     vars(asyncio).update(new_event_loop=_Loop, Runner=_Runner)
+    futures.install()
     unfinished.unit_checks.append(_check_unit)
     unfinished.call_checks.append(_check_call)

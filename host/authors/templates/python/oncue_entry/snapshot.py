@@ -18,7 +18,7 @@ from importlib.machinery import PathFinder
 from types import FrameType
 from typing import Any
 
-from . import exits, imports, relays, stale, unsupported
+from . import exits, imports, listeners, relays, stale, unsupported
 
 # Functions of the interpreter whose answer differs from one instance to the next.
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"}
@@ -143,6 +143,8 @@ class Snapshot:
         # This runs for every call in every import, so most events must be dismissed quickly.
         if event == "return":
             return
+        if event == "call":
+            listeners.note_call(frame)
         if (frame.f_code.co_name if called is None else called.__name__) not in OBSERVED:
             return
         if event == "call" and frame.f_code is SEED:
@@ -203,8 +205,17 @@ class Snapshot:
     def end_build(self) -> None:
         """Discards the project's modules and handlers if each instance will import them again."""
         if self._varies:
-            self._handlers = dict.fromkeys(self._handlers)
-            stale.discard()
+            self._discard()
+            listeners.check(self._import_and_discard)
+
+    def _discard(self) -> None:
+        self._handlers = dict.fromkeys(self._handlers)
+        stale.discard()
+
+    def _import_and_discard(self) -> None:
+        for class_name in self._handlers:
+            self.add(class_name)
+        self._discard()
 
     @contextlib.contextmanager
     def replaced(self, class_name: str, handler: object) -> Iterator[None]:

@@ -29,16 +29,21 @@ def collect() -> None:
     Path(FILE).write_bytes(marshal.dumps(zones, FORMAT))
 
 
+def canonical(key: str) -> str:
+    """Removes the prefix of the two directories in which many systems repeat every zone."""
+    return key.partition("/")[2] if key.startswith(("posix/", "right/")) else key
+
+
 def install() -> None:
     """Makes `zoneinfo` use them."""
     with open(FILE, "rb") as file:
         zones: dict[str, bytes] = marshal.loads(file.read())
 
     def load(key: str) -> io.BytesIO:
-        if key not in zones:
+        if canonical(key) not in zones:
             cure = "check its name, or add tzdata to requirements.txt"
             raise zoneinfo.ZoneInfoNotFoundError(f"no time zone {key}; {cure}")
-        return io.BytesIO(zones[key])
+        return io.BytesIO(zones[canonical(key)])
 
     zoneinfo.reset_tzpath([])
     vars(sys.modules["zoneinfo._common"]).update(load_tzdata=load)

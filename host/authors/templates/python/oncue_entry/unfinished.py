@@ -2,6 +2,7 @@
 
 import gc
 import importlib
+import sys
 import warnings
 import weakref
 from collections.abc import Callable, Iterator
@@ -25,6 +26,11 @@ def instances(kind: type) -> Iterator[Any]:
     """The objects of a class that were made since the snapshot and still exist."""
     objects = gc.get_objects()
     return compress(objects, map(kind.__subclasscheck__, map(type, objects)))
+
+
+def log_discarded(error: BaseException, reason: str) -> None:
+    """Logs an exception that the handler never receives and that does not fail the message."""
+    print(f"discarded an exception because {reason}: {error!r}", file=sys.stderr)
 
 
 def _never_awaited(coroutine: CoroutineType) -> None:

@@ -27,8 +27,13 @@ class _Future(Future[Any]):
         return super().exception(timeout)
 
     def cancel(self) -> bool:
-        # `Executor.map` cancels the remaining futures when it raises the first exception.
-        _unread.pop(self, None)
+        if (error := _unread.get(self)) is not None:
+            # `Executor.map` cancels the remaining futures when it raises the first exception.
+            is_map = sys._getframe(1).f_code.co_name == "result_iterator"
+            first = sys.exception() if is_map else None
+            if not isinstance(first, Exception) or isinstance(error, type(first)):
+                del _unread[self]
+                unfinished.log_discarded(error, "its future was cancelled")
         return super().cancel()
 
 
