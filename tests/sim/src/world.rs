@@ -252,20 +252,29 @@ impl World {
         self.machine.clock.advance(self.chance.u64(..3) * TICK);
     }
 
-    /// A start may fail only when a call to the disk did.
+    /// A start may fail only if a call to the disk did, or if the store can commit nothing at all.
     fn start(&mut self) -> Checked {
         while let Err(error) = self.try_to_start() {
-            if !self.note_disk_faults() {
+            let has_disk_failed = self.note_disk_faults();
+            self.auditor.lock().reach("start cut short");
+            self.end(self.death);
+            if !has_disk_failed && !self.lacks_all_room() {
                 return self.fail(
                     Promise::StaysUp,
                     format!("the host does not start: {error}"),
                 );
             }
-            self.auditor.lock().reach("start cut short");
-            self.end(self.death);
             self.machine.free_disk();
         }
         self.auditor.lock().verdict()
+    }
+
+    /// Returns whether the memtable is at its limit, and the disk has no space to flush it.
+    fn lacks_all_room(&mut self) -> bool {
+        match self.machine.open_store(&self.setup, 0) {
+            Ok(store) => store.is_memtable_full() && store.status().disk_free == Some(0),
+            Err(_) => self.note_disk_faults(),
+        }
     }
 
     fn try_to_start(&mut self) -> Result<(), Box<dyn std::error::Error>> {

@@ -62,7 +62,7 @@ use self::batch::{Batch, Progress};
 use self::commit::committer::Committer;
 use self::directory::{DataDir, Marker};
 use self::drivers::{Drivers, Stepped};
-use self::engine::layers::Extent;
+use self::engine::layers::{Extent, LAYERS_MAX};
 use self::engine::{Engine, WriteFault};
 use self::format::layout::QueueNo;
 use self::index::Index;
@@ -218,6 +218,16 @@ impl EmbeddedStore {
     #[must_use]
     pub fn rows_read(&self) -> u64 {
         self.shared.rows_read.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the memtable has reached its limit, so that all commits are refused until a
+    /// flush succeeds.
+    #[must_use]
+    pub fn is_memtable_full(&self) -> bool {
+        let engine = self.shared.engine.read();
+        engine
+            .as_ref()
+            .is_some_and(|engine| engine.layers.lock().full() >= LAYERS_MAX)
     }
 
     /// Pauses or resumes the writing of commits. Units are still accepted while it is paused, which
