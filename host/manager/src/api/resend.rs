@@ -35,6 +35,23 @@ pub struct Edit {
     pub unset: Vec<String>,
     /// Whether to remove the original message when its edited copy is put.
     pub remove: bool,
+    /// Whether the caller may mark the original as resent. The service sets this from the caller's
+    /// rights.
+    pub may_mark: bool,
+}
+
+impl Edit {
+    /// Returns what the resend does with the original message.
+    #[must_use]
+    pub fn action(&self) -> OriginalAction {
+        if self.remove {
+            OriginalAction::Remove
+        } else if self.may_mark {
+            OriginalAction::Mark
+        } else {
+            OriginalAction::Keep
+        }
+    }
 }
 
 /// What to do with the original message when an operator resends a copy of it.
@@ -58,10 +75,9 @@ pub fn resend_target<'a>(queue: &'a QueueName, message: &'a Message) -> &'a Queu
 }
 
 /// Returns the put options of a resent copy. The original's expiry and delay are not inherited.
-fn edited(mut original: Header, mut options: PutOptions, unset: &[String]) -> PutOptions {
+fn edited(mut original: Header, options: PutOptions, unset: &[String]) -> PutOptions {
     // The copy is routed afresh. Removing the original's envelope also restores its group.
     envelope::open(&mut original);
-    scope_to_original(&mut options, original.id);
     let priority = original.own_priority();
     // The copy gets a new id, but the requester matches the reply by the original's id. An AMQP
     // publisher never learns that id.
@@ -143,6 +159,8 @@ impl Messages<'_> {
         mut edit: Edit,
     ) -> Result<PutRequest, ApiError> {
         check_properties(&edit)?;
+        let is_kept = edit.action() == OriginalAction::Keep;
+        scope_to_original(&mut edit.options, original.header.id, is_kept);
         let to = edit
             .to
             .unwrap_or_else(|| resend_target(queue, original).clone());

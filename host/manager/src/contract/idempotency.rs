@@ -7,7 +7,7 @@ use oncue_core::unit_of_work::IdempotencyKey;
 use sha2::{Digest, Sha256};
 
 use super::port::{PutOptions, PutRequest};
-use super::put::{COPY_KEY_PREFIX, MAX_TEXT, valid_key};
+use super::put::{COPY_KEY_PREFIX, valid_key};
 
 /// Returns the digest used to check that a retried put has the same content as the original.
 ///
@@ -65,21 +65,20 @@ pub(crate) fn doubt_of_copy(exchange: &ExchangeName) -> (String, &'static str) {
     (problem, fix)
 }
 
-/// Prefixes the idempotency key in `options` with the id of the message being resent, `original`.
-/// The key then matches only other resends of that message.
-pub(crate) fn scope_to_original(options: &mut PutOptions, original: MessageId) {
+/// Replaces the idempotency key in `options` with a reserved key that matches only other resends of
+/// the message `original`. `is_kept` says whether the resend leaves the original unchanged.
+pub(crate) fn scope_to_original(options: &mut PutOptions, original: MessageId, is_kept: bool) {
     // A resend can remove the original when it puts the copy. If the key matched an unrelated put,
-    // the copy would be dropped as a duplicate, and the message would be lost.
+    // the copy would be dropped as a duplicate, and the message would be lost. A resend that keeps
+    // the original needs fewer rights, so it must not be able to take that key either.
     let Some(key) = valid_key(options) else {
         return;
     };
-    let mut scoped = format!("resend:{original}:{key}");
-    if scoped.len() > MAX_TEXT {
-        let digest: [u8; 32] = Sha256::digest(key.as_bytes()).into();
-        let digits = digest.map(|byte| format!("{byte:02x}")).concat();
-        scoped = format!("resend:{original}:{digits}");
-    }
-    options.idempotency_key = Some(scoped);
+    let digest: [u8; 32] = Sha256::digest(format!("{original}:{is_kept}:{key}")).into();
+    let digits = digest.map(|byte| format!("{byte:02x}")).concat();
+    // A publish has only hex digits after the prefix, so its key never equals this one.
+    options.idempotency_key = Some(format!("{COPY_KEY_PREFIX}resend/{digits}"));
+    options.allows_copy_key = true;
 }
 
 /// Replaces a publisher's idempotency key with a hash of that key and the exchange's name.

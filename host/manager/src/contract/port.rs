@@ -95,7 +95,7 @@ pub struct PutOptions {
     /// cannot set this flag.
     ///
     /// The queue manager uses the prefix for the keys of the per-queue copies of a message
-    /// published to an exchange.
+    /// published to an exchange, and for the keys of resent copies.
     #[serde(skip)]
     pub allows_copy_key: bool,
     /// The exchange, routing key and AMQP properties, if the message is published to an exchange.

@@ -35,7 +35,8 @@ pub(crate) const SCHEDULE_KEY_PREFIX: &str = "oncue.schedule/";
 /// fallback is used if an unrelated put has already taken the request's normal key.
 pub(crate) const REQUEST_KEY_PREFIX: &str = "oncue.request/";
 
-/// The idempotency key prefix that is reserved for messages routed through an exchange.
+/// The idempotency key prefix that is reserved for messages routed through an exchange, and for
+/// resent copies.
 ///
 /// Clients may not use the prefix. A subscriber could otherwise make a publish fail, by causing a
 /// key conflict on one of the destination queues.

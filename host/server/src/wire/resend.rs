@@ -38,5 +38,6 @@ pub(crate) fn read(raw: &Raw) -> Result<Edit, Vec<Fault>> {
         options: read.options,
         unset: named.collect(),
         remove: false,
+        may_mark: false,
     })
 }

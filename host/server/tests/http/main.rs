@@ -43,6 +43,7 @@ mod parity;
 mod pressure;
 mod property_headers;
 mod repairs;
+mod resend_keys;
 mod schedules;
 mod schema;
 mod search;

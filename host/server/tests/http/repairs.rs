@@ -442,7 +442,8 @@ async fn the_counts_of_an_import_confirm_no_guess_at_a_body_that_may_not_be_read
 #[tokio::test]
 async fn resends_count_against_the_limit_on_guesses_at_a_body() {
     let reader = grants(&["a", "b"], &[], &["a"]);
-    let (host, admin, made) = Guarded::with(&[("reader", Role::Application, reader)]).await;
+    let tokens = ["reader", "other"].map(|name| (name, Role::Application, reader.clone()));
+    let (host, admin, made) = Guarded::with(&tokens).await;
     let puts = json!({"puts": [{"queue": "a", "body": "own"}]});
     host.json(&admin, "POST", "/v1/units", puts).await.is(201);
     let page = host.call(&admin, "GET", "/v1/queues/a/messages").await;
@@ -450,7 +451,7 @@ async fn resends_count_against_the_limit_on_guesses_at_a_body() {
     let id = id.as_str().expect("an id");
     let resend = format!("/v1/queues/a/messages/{id}/resend");
     let secret = json!({"to": "b", "body": "pin 7", "idempotency-key": "k"});
-    host.json(&admin, "POST", &resend, secret).await.is(201);
+    host.json(&made[1], "POST", &resend, secret).await.is(201);
     for (pin, status) in [(1, 409), (2, 409), (3, 409), (4, 403), (7, 403)] {
         let edit = json!({"to": "b", "body": format!("pin {pin}"), "idempotency-key": "k"});
         host.json(&made[0], "POST", &resend, edit).await.is(status);

@@ -14,8 +14,7 @@ use oncue_core::message::{Body, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::PutAnswer;
 use oncue_manager::api::{
-    Browsed, Edit, Lineage, MessageState, OriginalAction, Repeatable, Search, SearchPage,
-    resend_target,
+    Browsed, Edit, Lineage, MessageState, Repeatable, Search, SearchPage, resend_target,
 };
 use oncue_manager::contract::failures::LastFailure;
 use oncue_manager::contract::port::PutRequest;
@@ -38,6 +37,17 @@ fn changes_content(edit: &Edit) -> bool {
         || edit.options.content_type.is_some()
         || edit.options.correlation_id.is_some()
         || edit.options.reply_to.is_some()
+}
+
+/// Makes a resend's `duplicate-key` error quote the caller's idempotency key. `keys` contains the
+/// stored key and the caller's key, in that order.
+fn with_given_key(mut error: ApiError, keys: Option<(String, String)>) -> ApiError {
+    if error.code == Code::DuplicateKey
+        && let Some((stored, given)) = keys
+    {
+        error.message = error.message.replace(&stored, &given);
+    }
+    error
 }
 
 /// A handle for reading the bodies of messages that were already returned to the client. It checks
@@ -399,12 +409,14 @@ impl Messages<'_> {
         self,
         queue: &QueueName,
         id: MessageId,
-        edit: Edit,
+        mut edit: Edit,
     ) -> Result<(QueueName, PutAnswer)> {
-        let remove = edit.remove;
-        if remove {
+        if edit.remove {
             self.require(Right::Operate, queue)?;
         }
+        // The mark makes redrives skip the original, so it needs the same right as a redrive.
+        edit.may_mark = self.identity().may_on(Right::Operate, queue);
+        let (action, given_key) = (edit.action(), edit.options.idempotency_key.clone());
         let original = self.peek(queue, id).await?.message;
         self.require(
             Right::Put,
@@ -435,19 +447,13 @@ impl Messages<'_> {
             self.check_key_reuse_here(&copy, key)?;
         }
         let to = copy.queue.clone();
-        // The mark makes redrives skip the original, so it needs the same right as a redrive.
-        let action = if remove {
-            OriginalAction::Remove
-        } else if self.identity().may_on(Right::Operate, queue) {
-            OriginalAction::Mark
-        } else {
-            OriginalAction::Keep
-        };
+        let keys = copy.options.idempotency_key.clone().zip(given_key);
         let answer = self
             .handle()
             .messages()
             .resend(queue, &original, copy, action, self.putter());
-        Ok((to, answer.await?))
+        let answer = answer.await.map_err(|error| with_given_key(error, keys))?;
+        Ok((to, answer))
     }
 
     /// Returns the error from the last failed attempt to process `message`, with queue names masked
