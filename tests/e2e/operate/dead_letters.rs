@@ -44,6 +44,11 @@ fn a_command_reports_an_effect_that_does_not_apply() {
             "1 message redriven",
         ),
         (
+            "dlq redrive --from q --queue oncue.dead-letter",
+            0,
+            "oncue dlq list",
+        ),
+        (
             "dlq redrive --all --queue oncue.dead-letter",
             4,
             "0 messages redriven, 1 skipped",

@@ -45,6 +45,7 @@ mod put;
 mod queue;
 mod replay;
 mod resend;
+mod resend_order;
 mod rollout;
 mod schedule;
 mod shell;

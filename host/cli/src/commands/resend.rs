@@ -14,7 +14,7 @@ use oncue_terminal::input;
 use oncue_terminal::render::text::to_base64;
 use serde_json::{Map, Value, json};
 
-use super::{Context, put};
+use super::{Context, put, resend_order};
 use crate::args::messages::ResendArgs;
 use crate::client::{Request, decode};
 
@@ -201,6 +201,9 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
              may still have the property that you meant to remove. Names are case-sensitive; \
              check the copy's properties"
         ));
+    }
+    if let Some(original) = &before {
+        resend_order::warn(context, original, &answer);
     }
     let record = before.and_then(|it| it.dead_letter);
     if record.is_some_and(|it| it.resent) && answer["repeated"] != true {

@@ -6,6 +6,7 @@ mod held_back;
 mod listing;
 mod order;
 mod redrive;
+mod resent_copies;
 mod selection;
 mod skips;
 mod summary;

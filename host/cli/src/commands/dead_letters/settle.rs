@@ -132,14 +132,19 @@ fn require_complete(
         explain_unmatched_detail(context, &selection.filter);
         suggest_from(context, &selection.holder, &selection.filter);
     }
-    if let Some(from) = selection.filter.from.as_ref().filter(|_| matched == 0)
-        && dangling::is_missing(context, &["queues", from.as_str()])
-    {
+    if let Some(from) = selection.filter.from.as_ref().filter(|_| matched == 0) {
         // The queue is looked up only now, because dead letters outlive their queue.
-        context.screen.say(&format!(
-            "warning: queue \"{from}\" does not exist, and no dead letter from it matched; check \
-             the name with \"oncue dlq list\""
-        ));
+        if dangling::is_missing(context, &["queues", from.as_str()]) {
+            context.screen.say(&format!(
+                "warning: queue \"{from}\" does not exist, and no dead letter from it matched; \
+                 check the name with \"oncue dlq list\""
+            ));
+        } else {
+            context.screen.say(&format!(
+                "hint: no dead letter from \"{from}\" matched; see the FROM column of \
+                 \"oncue dlq list\""
+            ));
+        }
     }
     // A filter is meant to leave out expired and resent dead letters, but an id is not.
     let left = match selection.id.is_empty() {

@@ -9,6 +9,7 @@ use oncue_core::message::{Header, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 
+use super::resent_copies::position_of;
 use super::selection::{MessageGroup, Selection};
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
@@ -29,6 +30,8 @@ const UNCONDITIONAL_PAGES: usize = 100;
 pub(super) struct OriginalPut {
     time: Timestamp,
     id: MessageId,
+    /// Where the message belongs in its group (see [`position_of`]).
+    pub(super) position: Sequence,
 }
 
 impl OriginalPut {
@@ -38,6 +41,7 @@ impl OriginalPut {
         Self {
             time: header.put_time,
             id: exported.unwrap_or(header.id),
+            position: position_of(header),
         }
     }
 

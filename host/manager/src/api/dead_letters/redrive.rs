@@ -6,12 +6,22 @@ use oncue_core::message::Attempts;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Disposition;
 
+use super::resent_copies::position_of;
 use super::selection::group_of;
 use super::{DeadLetterFilter, DeadLettersDone, SkipReason};
 use crate::api::handle::DeadLetters;
 use crate::api::pending_puts::PendingChecks;
 use crate::contract::error::ApiError;
 use crate::queues::declared::RedriveRoom;
+
+/// Counts the dead letters that stayed on `queue` without a recorded reason as in flight.
+fn count_rest_as_in_flight(answer: &mut DeadLettersDone, queue: &QueueName) {
+    let explained = answer.held_back + answer.skips.values().sum::<u64>();
+    if answer.stayed > explained {
+        let key = (SkipReason::InFlight, queue.clone());
+        answer.skips.insert(key, answer.stayed - explained);
+    }
+}
 
 impl DeadLetters<'_> {
     /// Moves dead letters back to their source queues and resets their attempt counts. First waits
@@ -50,6 +60,7 @@ impl DeadLetters<'_> {
         let elsewhere = self.oldest_elsewhere(queue, filter).await?;
         let selection = self.select_dead_letters(queue, filter).await?;
         let overtaken = self.first_overtaken(queue, &selection).await?;
+        let awaiting = self.first_awaiting_copy(queue, &selection).await?;
         let (mut origins, mut held_back) = (BTreeSet::new(), 0);
         let (mut room, mut pending) = (RedriveRoom::default(), PendingChecks::default());
         let mut skips = BTreeMap::<(SkipReason, QueueName), u64>::new();
@@ -65,6 +76,11 @@ impl DeadLetters<'_> {
             let first = group.as_ref().and_then(|group| overtaken.get(group));
             if first.is_some_and(|first| *first <= message.header.id.sequence) {
                 skip(SkipReason::ReordersGroup);
+                return None;
+            }
+            let first = group.as_ref().and_then(|group| awaiting.get(group));
+            if first.is_some_and(|first| *first <= position_of(&message.header)) {
+                skip(SkipReason::AwaitsResentCopy);
                 return None;
             }
             let oldest = group.and_then(|group| elsewhere.get(&group));
@@ -88,13 +104,8 @@ impl DeadLetters<'_> {
             })
         });
         let mut answer = settled.await?;
-        answer.held_back = held_back;
-        let explained = answer.held_back + skips.values().sum::<u64>();
-        if answer.stayed > explained {
-            let rest = answer.stayed - explained;
-            skips.insert((SkipReason::InFlight, queue.clone()), rest);
-        }
-        answer.skips = skips;
+        (answer.held_back, answer.skips) = (held_back, skips);
+        count_rest_as_in_flight(&mut answer, queue);
         // The messages have moved, so report success even if the scheduler does not reply.
         answer.origins.clone_from(&origins);
         let handlers = plugins.handlers(Some(origins)).await.unwrap_or_default();

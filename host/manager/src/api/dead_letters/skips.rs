@@ -24,6 +24,7 @@ pub enum SkipReason {
     RepeatsTransaction,
     RepeatsRequest,
     ReordersGroup,
+    AwaitsResentCopy,
     ForbiddenKey,
     Duplicate,
     NotDue,
@@ -32,7 +33,7 @@ pub enum SkipReason {
 }
 
 impl SkipReason {
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::InFlight,
         Self::QueueMissing,
         Self::QueueClearing,
@@ -41,6 +42,7 @@ impl SkipReason {
         Self::RepeatsTransaction,
         Self::RepeatsRequest,
         Self::ReordersGroup,
+        Self::AwaitsResentCopy,
         Self::ForbiddenKey,
         Self::Duplicate,
         Self::NotDue,
@@ -60,6 +62,7 @@ impl SkipReason {
             Self::RepeatsTransaction => "repeats-transaction",
             Self::RepeatsRequest => "repeats-request",
             Self::ReordersGroup => "reorders-group",
+            Self::AwaitsResentCopy => "awaits-resent-copy",
             Self::ForbiddenKey => "forbidden-key",
             Self::Duplicate => "duplicate",
             Self::NotDue => "not-due",
@@ -108,6 +111,11 @@ impl SkipReason {
                 "a redrive could reorder the message's group. The message would arrive behind \
                  later messages of the group, because it cannot regain its position in a remote or \
                  moving queue, or after it was imported or moved. To redrive anyway, select the \
+                 messages by id"
+            }
+            Self::AwaitsResentCopy => {
+                "the message would overtake the resent copy of an earlier message of its group. \
+                 Repeat the redrive when the copy has been handled. To redrive anyway, select the \
                  messages by id"
             }
             Self::ForbiddenKey => {

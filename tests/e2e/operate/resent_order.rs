@@ -1,0 +1,66 @@
+//! The order of a message group after one of its dead letters was resent.
+
+use super::{done, with_queues};
+use crate::host::{Host, oncue};
+
+fn fail_next(host: &Host) {
+    let got = host.post("/v1/queues/q/get", &[]).expect(200);
+    let lease = got.header("oncue-lease").expect("a lease").to_owned();
+    host.post(&format!("/v1/leases/{lease}/nack"), &[])
+        .expect(204);
+}
+
+/// Creates three dead letters of one group and returns their ids.
+fn dead_group(host: &Host) -> [String; 3] {
+    ["1", "2", "3"].map(|body| {
+        let id = done(host, &["put", "q", body, "--group", "g"]);
+        fail_next(host);
+        id.trim().to_owned()
+    })
+}
+
+/// Resends a dead letter and returns the command's stderr.
+fn resend(host: &Host, id: &str, flags: &[&str]) -> String {
+    let command = ["message", "resend", "oncue.dead-letter", id];
+    let (code, _, talk) = oncue(host, &[&command[..], flags].concat());
+    assert_eq!(code, 0, "{talk}");
+    talk
+}
+
+#[test]
+fn a_redrive_waits_for_the_resent_copy_of_an_earlier_message() {
+    for (flags, fails_again) in [
+        (&["--remove"][..], false),
+        (&[][..], false),
+        (&["--remove"][..], true),
+    ] {
+        let (_home, host) = with_queues();
+        let [_, second, _] = dead_group(&host);
+        resend(&host, &second, flags);
+        let redrive = ["dlq", "redrive", "--from", "q"];
+        if fails_again {
+            fail_next(&host);
+        }
+        let (code, _, talk) = oncue(&host, &redrive);
+        assert!(code == 4 && talk.contains("resent copy"), "{code} {talk}");
+        assert_eq!(host.depth("q"), 2);
+        for body in ["1", "2"] {
+            assert_eq!(done(&host, &["get", "q"]).trim(), body);
+        }
+        done(&host, &redrive);
+        assert_eq!(done(&host, &["get", "q"]).trim(), "3");
+    }
+}
+
+#[test]
+fn a_resend_warns_only_if_it_affects_the_order_of_its_group() {
+    let (_home, host) = with_queues();
+    let [first, second, third] = dead_group(&host);
+    let warnings = |id: &str| {
+        let talk = resend(&host, id, &["--remove"]);
+        ["other dead letters", "later messages"].map(|text| talk.contains(text))
+    };
+    assert_eq!(warnings(&first), [true, false]);
+    assert_eq!(warnings(&third), [true, false]);
+    assert_eq!(warnings(&second), [false, true]);
+}
