@@ -101,8 +101,10 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
 /// Checks the store without changing it, and suggests a repair if it is damaged.
 fn check_and_report(context: &Context, store: &Path) -> Result<(), Failure> {
     let fix = format!(
-        "restore a backup (which undoes all later puts and gets), or salvage the readable data \
-         with: oncue repair --accept-loss --data-dir \"{}\"",
+        "if you restored a copy over existing files, leftover files may be the cause; restore it \
+         into an empty directory. Otherwise, restore a backup (which undoes all later puts and \
+         gets), or salvage the readable data with: \
+         oncue repair --accept-loss --data-dir \"{}\"",
         data_dir_of(store).display()
     );
     report(

@@ -155,9 +155,10 @@ pub enum OpenError {
     FormatFile { path: PathBuf },
     /// Commits that were acknowledged may be missing from the store.
     #[error(
-        "store directory \"{directory}\" may have lost acknowledged commits: {what}. You can \
-         restore a backup (which undoes all later puts and gets), or continue without those \
-         commits by running {repair} [store-corrupt]",
+        "store directory \"{directory}\" may have lost acknowledged commits: {what}. If you \
+         restored a copy over existing files, leftover files may be the cause; restore it into an \
+         empty directory. Otherwise, restore a backup (which undoes all later puts and gets), or \
+         continue without those commits by running {repair} [store-corrupt]",
         repair = repair_command(path),
         directory = path.display()
     )]
@@ -180,8 +181,10 @@ pub enum OpenError {
     Diverged { path: PathBuf, what: String },
     /// A row or a file is damaged.
     #[error(
-        "store directory \"{directory}\" is damaged: {what}; restore a backup (which undoes all \
-         later puts and gets), or keep the readable data by running {repair} [store-corrupt]",
+        "store directory \"{directory}\" is damaged: {what}. If you restored a copy over \
+         existing files, leftover files may be the cause; restore it into an empty directory. \
+         Otherwise, restore a backup (which undoes all later puts and gets), or keep the readable \
+         data by running {repair} [store-corrupt]",
         repair = repair_command(path),
         directory = path.display()
     )]

@@ -279,7 +279,8 @@ impl StoreState {
     /// Checks whether an older log file was lost before its batches were flushed. If so, saves them
     /// by flushing the memtable, stops all writes and returns `true`.
     ///
-    /// Returns `false` without flushing if the store's other files cannot be trusted.
+    /// Returns `false` without flushing if the store's other files cannot be trusted. That includes
+    /// a lost active log file, which may be the first sign that a copy is being restored in place.
     pub(super) fn stop_if_log_lost(&self, engine: &Engine) -> bool {
         if !engine.log.has_lost_files()
             || self.stop_reason() == Some(StopReason::SyncFailed)
@@ -293,9 +294,11 @@ impl StoreState {
             tracing::error!(%error, "could not flush the commits of a lost log file (*.wal)");
         }
         if !engine.log.has_lost_files() {
+            // No later loss is reported, so this message must stay true if more files are lost.
             let why = "a log file (*.wal) was truncated, deleted, moved or replaced. Its commits \
-                were saved from memory, so no backup is needed. Find out what changed the file, \
-                and restart the host";
+                were saved to the store's tables. Find out what changed the file, and restart the \
+                host. Further losses are not reported until the restart, so if other store files \
+                may be lost too, first try oncue backup while the host is still running";
             tracing::error!(store = %self.dir.path().display(), "the store has stopped writing: \
                 {why}");
             self.failure.get_or_init(|| why.to_owned());

@@ -73,6 +73,23 @@ fn a_lost_sealed_log_file_stops_the_store_and_loses_no_commit() {
 }
 
 #[test]
+fn the_advice_for_a_lost_log_file_stays_true_if_the_tables_are_lost_too() {
+    let home = new_home();
+    let store = with_sealed_file(home.path());
+    fs::remove_file(log_files(home.path()).remove(0)).unwrap();
+    store.step_disk_guard();
+    fs::remove_dir_all(home.path().join("tables")).unwrap();
+    store.step_disk_guard();
+    let commit = store.commit(Unit {
+        records: vec![record(&queue("late"), Some("{}"))],
+        ..Unit::default()
+    });
+    store.step_committer();
+    let refusal = commit.wait().map(drop).unwrap_err().to_string();
+    assert!(refusal.contains("oncue backup"), "{refusal}");
+}
+
+#[test]
 fn an_identical_copy_of_a_sealed_log_file_is_not_a_loss() {
     let home = new_home();
     let store = with_sealed_file(home.path());

@@ -376,6 +376,7 @@ fn without_meta_the_tables_and_the_log_still_give_all_messages() {
         }
         let refusal = try_open(&home, false).err().unwrap();
         assert!(matches!(refusal, OpenError::Damaged { .. }));
+        assert!(refusal.to_string().contains("leftover files"), "{refusal}");
         let store = try_open(&home, true).unwrap();
         assert_eq!(messages(&store), [ids, vec![in_log]].concat());
         assert!(store.next_id().sequence > in_log.sequence);
