@@ -38,3 +38,31 @@ fn a_result_that_is_used_out_of_order_does_not_confirm_a_fix() {
         "recorded call 2",
     );
 }
+
+#[test]
+fn a_recorded_refusal_of_other_data_does_not_reproduce_a_failure() {
+    let desk = Desk::with(&["echo"]);
+    desk.host.define_plain("echo.out");
+    desk.host
+        .alter("echo.out", &json!({"max-message-length": 100}));
+    let mut recording = desk.recording(&desk.fails("echo", "x".repeat(200)));
+    // With another digest in the recording, the sample counts as a changed version.
+    recording["component"]["digest"] = json!("0".repeat(64));
+    let recording = recording.to_string();
+    let fix = ["failure.json", "--plugin", sample("echo").component];
+    let text = || desk.run(&[&["replay"], &fix[..]].concat(), 1);
+
+    desk.write("failure.json", &recording);
+    desk.replay(&fix, "same-end");
+    assert!(!text().contains("conditionally"));
+
+    let larger = recording.replace("has 200 bytes", "has 300 bytes");
+    desk.write("failure.json", larger);
+    let report = desk.replay(&fix, "diverged");
+    says(&report["replayed"]["detail"], "now sends 200 bytes");
+
+    let unknown = recording.replace("has 200 bytes", "has many bytes");
+    desk.write("failure.json", unknown);
+    says(&desk.replay(&fix, "same-end")["notes"][0], "recorded error");
+    says(&text(), "conditionally reproduced: task");
+}

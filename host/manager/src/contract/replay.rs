@@ -43,7 +43,18 @@ pub struct Replayed {
     pub puts: Vec<(QueueName, Bytes)>,
     /// The size in bytes of the largest body that the replay accepted for each destination.
     pub largest_puts: BTreeMap<QueueName, u64>,
+    /// The first 100 puts and publishes that received a recorded refusal from their destination.
+    pub refused_puts: Vec<RefusedPut>,
     pub cost: TaskCost,
+}
+
+/// A put or publish that received a recorded refusal during a replay.
+#[derive(Clone, Debug)]
+pub struct RefusedPut {
+    pub call: Call,
+    /// The size in bytes of the body that the handler sent in the replay.
+    pub size: u64,
+    pub error: PortError,
 }
 
 /// An input that may have differed between a handler's original run and the replay of that run.

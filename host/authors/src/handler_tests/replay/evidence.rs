@@ -9,16 +9,17 @@ use std::collections::BTreeSet;
 
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::recording::{Answer, Call, Entry};
-use oncue_manager::contract::replay::{Replayed, is_error, is_refusal_by_queue};
+use oncue_manager::contract::replay::{RefusedPut, Replayed, is_error, is_refusal_by_queue};
 
 use super::sizes::Sizes;
 
-/// The calls of a successful replay, and the recorded calls that supplied their results.
+/// The calls of a replay, and the recorded calls that supplied their results.
 pub(super) struct Evidence<'a> {
     recorded: &'a [Entry],
     /// The indexes into `recorded` that the replay used, with `None` for unrecorded calls.
     order: Vec<Option<usize>>,
     pub(super) sizes: Sizes,
+    pub(super) refused_puts: Vec<RefusedPut>,
 }
 
 impl<'a> Evidence<'a> {
@@ -30,6 +31,7 @@ impl<'a> Evidence<'a> {
             recorded,
             order,
             sizes: replayed.largest_puts.clone(),
+            refused_puts: replayed.refused_puts.clone(),
         }
     }
 
@@ -126,6 +128,14 @@ impl<'a> Evidence<'a> {
             .collect()
     }
 
+    /// Returns the first call that received a recorded error, and that sends unrecorded data. Puts
+    /// and publishes are not included.
+    pub(super) fn failed_request(&self) -> Option<&Call> {
+        self.used()
+            .find(|entry| payload(&entry.call).is_some() && is_error(&entry.answer))
+            .map(|entry| &entry.call)
+    }
+
     fn used(&self) -> impl Iterator<Item = &Entry> {
         let indexes = self.order.iter().flatten();
         indexes.filter_map(|index| self.recorded.get(*index))
@@ -164,6 +174,7 @@ mod tests {
             recorded,
             order: order.to_vec(),
             sizes: Sizes::new(),
+            refused_puts: Vec::new(),
         }
     }
 

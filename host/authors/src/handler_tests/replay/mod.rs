@@ -30,6 +30,7 @@ mod baseline;
 mod clocks;
 mod evidence;
 mod grants;
+mod recurrence;
 mod report;
 mod seeds;
 mod sizes;
@@ -119,11 +120,10 @@ pub fn run(
     if report.verdict == Verdict::Cured {
         match confirm_fix(screen, &bench, recorded, &tried, &evidence, on_host) {
             Ok(note) => report.confirm(note, evidence.unchecked()),
-            Err(doubt) => {
-                report.verdict = Verdict::Inconclusive;
-                report.notes.push(doubt);
-            }
+            Err(doubt) => report.doubt_fix(doubt),
         }
+    } else if !changes_only_limits(recorded, &tried) {
+        report.doubt_failure(recurrence::doubt(&evidence));
     }
     report.notes.extend(other_failures);
     report.notes.extend(input_notes(args, &changes));
@@ -180,8 +180,7 @@ fn confirm_fix(
     on_host: &[PathBuf],
 ) -> Result<Option<String>, String> {
     let is_same_code = tried.component.digest == recorded.component.digest;
-    let changes = changed_attributes(&recorded.process, &tried.process);
-    let draws_the_same = is_same_code && changes.iter().all(|name| LIMITS.contains(name));
+    let draws_the_same = changes_only_limits(recorded, tried);
     let may_be_lucky = !draws_the_same && seeds::may_be_seeded(recorded);
     baseline::check_commits(recorded)?;
     evidence.check_order()?;
@@ -234,6 +233,13 @@ fn confirm_fix(
     Ok(Some(format!(
         "this version also succeeds with {count} other random seeds"
     )))
+}
+
+/// Returns whether `tried` has the recorded code and attributes, apart from resource limits.
+fn changes_only_limits(recorded: &Recording, tried: &Recording) -> bool {
+    let changes = changed_attributes(&recorded.process, &tried.process);
+    tried.component.digest == recorded.component.digest
+        && changes.iter().all(|name| LIMITS.contains(name))
 }
 
 fn replay(bench: &Bench, recording: Recording) -> Result<Replayed, StartError> {

@@ -13,6 +13,7 @@ use oncue_terminal::render::Screen;
 use oncue_terminal::render::text::{cut_line, detail_text};
 use serde::Serialize;
 
+use super::recurrence::Doubt;
 use crate::args::replay::Verdict;
 
 /// The length in characters to which a message body is truncated in the replay report.
@@ -36,6 +37,9 @@ pub(super) struct Report {
     /// The output that a host must still accept for the verdict `Cured` to hold.
     unchecked: Vec<String>,
     pub(super) notes: Vec<String>,
+    /// Whether the replayed failure may depend on an assumption, which the first note states.
+    #[serde(skip)]
+    is_conditional: bool,
     backtrace: Option<String>,
     cost: TaskCost,
 }
@@ -119,6 +123,7 @@ impl Report {
             puts: puts.collect(),
             unchecked: Vec::new(),
             notes,
+            is_conditional: false,
             backtrace,
             cost: replayed.cost,
         }
@@ -130,12 +135,42 @@ impl Report {
         self.unchecked = unchecked;
     }
 
+    /// Marks a success as inconclusive, for the reason in `note`.
+    pub(super) fn doubt_fix(&mut self, note: String) {
+        self.verdict = Verdict::Inconclusive;
+        self.notes.push(note);
+    }
+
+    /// Qualifies a failure that followed a recorded error. Other outcomes are left unchanged.
+    pub(super) fn doubt_failure(&mut self, doubt: Option<Doubt>) {
+        if matches!(self.replayed.outcome, None | Some(Outcome::Committed)) {
+            return;
+        }
+        match doubt {
+            Some(Doubt::Unrecorded(reason)) => {
+                self.verdict = Verdict::Diverged;
+                self.replayed.outcome = None;
+                self.replayed.detail = reason;
+                self.backtrace = None;
+            }
+            Some(Doubt::Assumed(note)) => {
+                self.is_conditional = true;
+                self.notes.insert(0, note);
+            }
+            None => {}
+        }
+    }
+
     pub(super) fn show(&self, screen: &Screen) -> Result<(), Failure> {
         if screen.is_json() {
             return screen.json(&serde_json::to_value(self).context("cannot write the report")?);
         }
         let (task, queue) = (self.task, &self.queue);
         let (verdict, meaning) = match self.verdict {
+            Verdict::SameEnd if self.is_conditional => (
+                "conditionally reproduced",
+                "fails again after a recorded error that this change may avoid",
+            ),
             Verdict::SameEnd => ("reproduced", "fails again in the same way"),
             Verdict::Cured if self.unchecked.is_empty() => {
                 ("fixed", "succeeds with this change and the recorded inputs")
@@ -147,6 +182,10 @@ impl Report {
             Verdict::Inconclusive => (
                 "inconclusive",
                 "succeeds, but that does not prove a fix; see the notes",
+            ),
+            Verdict::OtherEnd if self.is_conditional => (
+                "different result",
+                "ends differently after a recorded error that this change may avoid",
             ),
             Verdict::OtherEnd => ("different result", "ends differently"),
             Verdict::Diverged => (
@@ -178,11 +217,16 @@ impl Report {
             true => format!("{new:.12}, the version that failed"),
             false => format!("{new:.12} ({}) in place of {old:.12}", self.component),
         };
-        let mut facts = vec![
+        let mut notes = self.notes.iter().chain(&self.cost.notes);
+        let mut facts = Vec::new();
+        if self.is_conditional {
+            facts.extend(notes.next().map(|note| ("note", note.clone())));
+        }
+        facts.extend([
             ("recorded", self.recorded.sentence()),
             ("replayed", self.replayed.sentence()),
             ("version", version),
-        ];
+        ]);
         facts.extend(first_few(
             "message",
             self.failed_on.iter().map(ToString::to_string),
@@ -206,7 +250,6 @@ impl Report {
                 .iter()
                 .map(|refusal| ("no grant", refusal.what.clone())),
         );
-        let notes = self.notes.iter().chain(&self.cost.notes);
         facts.extend(notes.map(|note| ("note", note.clone())));
         facts
     }

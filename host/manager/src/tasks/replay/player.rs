@@ -17,7 +17,9 @@ use tokio::sync::oneshot;
 use super::missed_errors::CallKinds;
 use crate::contract::port::PutRequest;
 use crate::contract::recording::{Answer, Call, GuestClock, Recording};
-use crate::contract::replay::{AlteredInput, Difference, ReplayEnd, Replayed};
+use crate::contract::replay::{
+    AlteredInput, Difference, RefusedPut, ReplayEnd, Replayed, is_refusal_by_queue,
+};
 use crate::contract::routing::Publish;
 use crate::contract::task::TaskCost;
 use crate::tasks::progress::{backtrace, detail, outcome};
@@ -64,6 +66,7 @@ pub(super) struct Player {
     pub(super) state: BTreeMap<String, Option<Bytes>>,
     puts: Vec<(QueueName, Bytes)>,
     largest_puts: BTreeMap<QueueName, u64>,
+    refused_puts: Vec<RefusedPut>,
     difference: Option<Difference>,
     pub(super) end: Option<ReplayEnd>,
     done: Option<oneshot::Sender<Replayed>>,
@@ -84,6 +87,7 @@ impl Player {
             state: BTreeMap::new(),
             puts: Vec::new(),
             largest_puts: BTreeMap::new(),
+            refused_puts: Vec::new(),
             difference: None,
             end: None,
             done: Some(done),
@@ -102,6 +106,7 @@ impl Player {
                 altered_inputs: self.altered_inputs(),
                 puts: std::mem::take(&mut self.puts),
                 largest_puts: std::mem::take(&mut self.largest_puts),
+                refused_puts: std::mem::take(&mut self.refused_puts),
                 cost,
             });
         }
@@ -166,14 +171,22 @@ impl Player {
             let shown = &body[..body.len().min(MAX_PUT_BYTES)];
             self.puts.push((queue, Bytes::copy_from_slice(shown)));
         }
-        self.take(&call).or_else(|| {
+        let answer = self.take(&call).or_else(|| {
             let last = self
                 .recording
                 .calls
                 .iter()
                 .rfind(|entry| entry.call == call)?;
             matches!(last.answer, Answer::Refused(_)).then(|| last.answer.clone())
-        })
+        });
+        if let Some(Answer::Refused(error)) = &answer
+            && is_refusal_by_queue(error)
+            && self.refused_puts.len() < MAX_PUTS
+        {
+            let (size, error) = (body.len() as u64, error.clone());
+            self.refused_puts.push(RefusedPut { call, size, error });
+        }
+        answer
     }
 
     fn differs(&mut self, replayed: Option<&Call>) {

@@ -1,0 +1,65 @@
+//! Checks whether the failure of a changed handler proves that the failure would recur on a host.
+//!
+//! A replay returns a recorded error whatever the handler sends, because a recording has no
+//! payloads. A change that corrects the payload therefore still receives the error.
+
+use oncue_core::code::Code;
+use oncue_manager::contract::port::PortError;
+use oncue_manager::contract::recording::Call;
+use oncue_manager::contract::replay::RefusedPut;
+
+use super::evidence::Evidence;
+
+/// A reason why a changed handler may not fail on a host as it did in the replay.
+pub(super) enum Doubt {
+    /// The recorded error belongs to another message, so the call's result is unknown.
+    Unrecorded(String),
+    /// The recorded error applies only if the handler still sends the data that caused it.
+    Assumed(String),
+}
+
+/// Returns the strongest doubt about the recorded errors that a changed handler received.
+pub(super) fn doubt(evidence: &Evidence<'_>) -> Option<Doubt> {
+    let puts = &evidence.refused_puts;
+    puts.iter().find_map(smaller).or_else(|| {
+        let put = puts.iter().find(|put| may_depend_on_message(put));
+        let call = put.map(|put| &put.call).or(evidence.failed_request())?;
+        Some(Doubt::Assumed(format!(
+            "a call ({call}) received its recorded error, but what the handler sent is not \
+             recorded; if this change corrects the body, options, headers or parameters, the call \
+             may succeed on a host, so test the change with \"oncue dev\""
+        )))
+    })
+}
+
+/// Returns a doubt if `put` is smaller than the message that was refused as too large.
+fn smaller(put: &RefusedPut) -> Option<Doubt> {
+    let RefusedPut { call, size, error } = put;
+    let refused = refused_size(error).filter(|refused| size < refused)?;
+    Some(Doubt::Unrecorded(format!(
+        "a call ({call}) now sends {size} bytes, but the recording has a result only for \
+         {refused} bytes; test the change with \"oncue dev\""
+    )))
+}
+
+fn may_depend_on_message(put: &RefusedPut) -> bool {
+    match (&put.call, &put.error) {
+        (Call::Put { .. }, PortError::UnknownQueue(_)) => false,
+        (Call::Put { .. }, PortError::Other(text)) => {
+            !matches!(Code::split(text).1, Some(Code::PutDisabled))
+        }
+        (Call::Put { .. }, error) => refused_size(error).is_none(),
+        // The routing key of a publish selects the queues, and is not recorded.
+        _ => true,
+    }
+}
+
+/// Returns the size of a body that was refused as too large. A recording has that size only in the
+/// text of the error.
+fn refused_size(error: &PortError) -> Option<u64> {
+    let PortError::TooLarge(text) = error else {
+        return None;
+    };
+    let (_, rest) = text.split_once("the body has ")?;
+    rest.split_once(" bytes")?.0.parse().ok()
+}
