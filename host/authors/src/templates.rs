@@ -345,10 +345,6 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("oncue/message.go", "go/oncue/message.go"),
             text!("oncue/postgres/driver.go", "go/oncue/postgres/driver.go"),
             text!("oncue/postgres/host.go", "go/oncue/postgres/host.go"),
-            text!(
-                "oncue/postgres/marshalers.go",
-                "go/oncue/postgres/marshalers.go"
-            ),
             text!("oncue/postgres/scan.go", "go/oncue/postgres/scan.go"),
             text!(
                 "oncue/postgres/settings.go",

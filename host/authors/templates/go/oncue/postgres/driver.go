@@ -122,7 +122,7 @@ func (c *conn) run(ctx context.Context, text string, args []driver.NamedValue) (
 	}
 	result, err := query(c.database, text, args)
 	if err != nil {
-		return nil, explainNonJSONNumber(err, args)
+		return nil, err
 	}
 	if err := contextError(ctx); err != nil {
 		// The statement could not be interrupted. Abort the transaction as a cancellation would,

@@ -96,8 +96,6 @@ func lowerScalar(value any) rawScalar {
 		return listScalar(textCase, abi.Text(value))
 	case []byte:
 		return listScalar(bytesCase, abi.Of(value))
-	case nonJSONNumber:
-		return listScalar(numericCase, abi.Text(string(value)))
 	case timestamptzText:
 		return listScalar(timestamptzCase, abi.Text(string(value)))
 	}

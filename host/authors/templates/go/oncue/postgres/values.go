@@ -90,19 +90,13 @@ func scalarParameter(value any) (any, error) {
 		return nil, err
 	}
 	switch converted := converted.(type) {
-	case nil:
-	case bool, int64:
-		return keepOutOfJSON(value, converted)
+	case nil, bool, int64:
 	case float64:
 		// Widening has turned a float32 of 19.99 into 19.989999771118164.
 		given := reflect.ValueOf(value)
 		if given.Kind() == reflect.Float32 && given.Float() == converted {
-			converted, err = strconv.ParseFloat(strconv.FormatFloat(converted, 'g', -1, 32), 64)
-			if err != nil {
-				return nil, err
-			}
+			return strconv.ParseFloat(strconv.FormatFloat(converted, 'g', -1, 32), 64)
 		}
-		return keepOutOfJSON(value, converted)
 	case string:
 		if !utf8.ValidString(converted) {
 			return nil, errNotText
