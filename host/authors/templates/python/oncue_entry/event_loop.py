@@ -52,7 +52,6 @@ class _Loop(asyncio.BaseEventLoop):
     _default_executor: Any
     _ready: Any
     _scheduled: Any
-    _check_closed: Callable[[], None]
 
     def __init__(self) -> None:
         super().__init__()
@@ -90,15 +89,8 @@ class _Loop(asyncio.BaseEventLoop):
     def _write_to_self(self) -> None:
         """There is no other thread to be woken by."""
 
-    def create_future(self) -> asyncio.Future[Any]:
-        return futures.Future(loop=self)
-
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
-        self._check_closed()
-        if self.get_task_factory():
-            task = super().create_task(coro, **options)
-        else:
-            task = futures.Task(coro, loop=self, **options)
+        task = super().create_task(coro, **options)
         # The awaitable that closes an asynchronous generator cannot be weakly referenced.
         if isinstance(coro, CoroutineType):
             unfinished.scheduled.add(coro)
@@ -163,7 +155,7 @@ async def run(steps: waiting.Steps[T]) -> T:
 
 
 def _check_unit() -> None:
-    for future in unfinished.instances(asyncio.Future):
+    for future in (*unfinished.instances(asyncio.Future), *futures.failed_in_python):
         # It has an exception that nobody has asked for.
         if future._log_traceback:
             unfinished.errors.append(future.exception())
