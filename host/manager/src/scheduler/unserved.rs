@@ -8,6 +8,7 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::HoldReason;
 
 use super::catalog::Catalog;
+use super::context::Context;
 use crate::contract::plugin::PluginState;
 use crate::contract::status::{ConditionView, Explanation};
 use crate::queues::declared::is_retry_queue;
@@ -108,13 +109,18 @@ pub(super) fn awaits_clients(catalog: &Catalog, entry: &QueueEntry) -> bool {
 ///
 /// Such a queue needs no handler, so this message is shown instead of a report that the handler is
 /// missing.
-pub(super) fn consumers_text(catalog: &Catalog, entry: &QueueEntry) -> Option<&'static str> {
-    let (shared, name) = (&catalog.shared, &entry.name);
+pub(super) fn consumers_text(cx: &Context, entry: &QueueEntry) -> Option<&'static str> {
+    let (shared, name) = (&cx.catalog.shared, &entry.name);
     let queue = shared.queue_state(name)?;
     if entry.attributes.process.is_some() || queue.declared.is_none() {
         return None;
     }
     Some(match shared.consumers.count(name) {
+        // A work queue can have the same arguments, so a queue with an alarm is not called normal.
+        0 if is_retry_queue(&queue) && cx.alarms.of_queue(name).next().is_some() => {
+            "no consumer is attached; the queue's messages go to its dead-letter exchange when \
+             their x-message-ttl ends"
+        }
         0 if is_retry_queue(&queue) => {
             "no consumer is attached, which is normal for a retry queue; its messages go to its \
              dead-letter exchange when their x-message-ttl ends"
@@ -134,12 +140,12 @@ pub(super) fn consumers_text(catalog: &Catalog, entry: &QueueEntry) -> Option<&'
 ///
 /// Such a queue needs no handler, so the output describes its consumers instead of reporting a
 /// missing handler.
-pub(super) fn explain_declared(catalog: &Catalog, entry: &QueueEntry, view: &mut Explanation) {
-    let Some(why) = consumers_text(catalog, entry) else {
+pub(super) fn explain_declared(cx: &Context, entry: &QueueEntry, view: &mut Explanation) {
+    let Some(why) = consumers_text(cx, entry) else {
         return;
     };
     match view.reason {
-        Some("no-process") if catalog.shared.consumers.count(&entry.name) > 0 => {
+        Some("no-process") if cx.shared.consumers.count(&entry.name) > 0 => {
             view.sentence = format!("queue \"{}\" is in use: {why}", entry.name);
         }
         Some("no-process") => view.sentence = format!("queue \"{}\" is held: {why}", entry.name),

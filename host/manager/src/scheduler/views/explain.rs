@@ -71,7 +71,7 @@ impl Manager {
             next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),
             now: self.shared.to_wall(now),
         };
-        explain_declared(&self.cx.catalog, entry, &mut view);
+        explain_declared(&self.cx, entry, &mut view);
         self.reword_conditions(entry, &mut view.conditions);
         // The reason code stays the same, because it is the reason why no task starts.
         let has_no_trigger = view.reason == Some(HoldReason::TriggerTypeNone.as_str());
@@ -139,7 +139,7 @@ impl Manager {
             HoldReason::ConsumerOpen { .. } if self.shared.consumers.count(&entry.name) > 0 => {
                 SUBSCRIBED.to_owned()
             }
-            HoldReason::NoProcess(_) => match consumers_text(&self.cx.catalog, entry) {
+            HoldReason::NoProcess(_) => match consumers_text(&self.cx, entry) {
                 Some(text) => text.to_owned(),
                 None => unserved_text(&self.cx.catalog, reason),
             },
