@@ -12,16 +12,35 @@ use oncue_access::throttle::Throttle;
 use tokio::sync::watch;
 
 use crate::socket::{CLOSE_TIME, Socket};
+use crate::suppressed::Suppressed;
 
 const WARNING: &str = "an AMQP connection ended before its client confirmed the close, so \
     no-ack deliveries may be lost if the client had not read them yet; use manual acknowledgements";
+
+const SUMMARY: &str = "since the last warning, more AMQP connections ended that may have lost \
+    no-ack deliveries; use manual acknowledgements";
+
+/// The rate limit for warnings about lost deliveries, and the count of those that it suppressed.
+pub(crate) struct LossWarnings {
+    pub(crate) throttle: Throttle,
+    pub(crate) suppressed: Arc<Suppressed>,
+}
+
+impl Default for LossWarnings {
+    fn default() -> Self {
+        Self {
+            throttle: Throttle::default(),
+            suppressed: Suppressed::new(SUMMARY, None),
+        }
+    }
+}
 
 /// A guard for the end of a connection that has had `no-ack` deliveries. It delays the server's
 /// shutdown while the connection closes.
 pub(crate) struct Drain {
     address: SocketAddr,
     time: Duration,
-    warnings: Arc<Throttle>,
+    warnings: Arc<LossWarnings>,
     _counted: watch::Receiver<()>,
 }
 
@@ -29,7 +48,7 @@ impl Drain {
     /// Creates a guard that counts as a receiver of `drains`, and waits for at most `time`.
     pub(crate) fn new(
         drains: &watch::Sender<()>,
-        warnings: Arc<Throttle>,
+        warnings: Arc<LossWarnings>,
         address: SocketAddr,
         time: Duration,
     ) -> Self {
@@ -48,11 +67,13 @@ impl Drain {
         }
     }
 
-    /// Logs that deliveries may be lost. Warnings beyond the rate limit are logged at debug level.
+    /// Logs that deliveries may be lost. Warnings beyond the rate limit are logged at debug level,
+    /// and their number is logged later.
     pub(crate) fn warn(&self, reason: &str) {
-        if self.warnings.is_due() {
+        if self.warnings.throttle.is_due() {
             tracing::warn!(address = %self.address, reason, "{WARNING}");
         } else {
+            self.warnings.suppressed.add();
             tracing::debug!(address = %self.address, reason, "{WARNING}");
         }
     }

@@ -26,6 +26,7 @@ pub mod protocol;
 mod relay;
 mod server;
 mod socket;
+mod suppressed;
 
 pub use exception::{Exception, ReplyCode};
 pub use server::{Options, Route, Router, SPARE_SOCKETS, Server};

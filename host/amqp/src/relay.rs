@@ -329,12 +329,12 @@ impl Seen {
 mod tests {
     use std::sync::Arc;
 
-    use oncue_access::throttle::Throttle;
     use tokio::io::{AsyncWriteExt as _, duplex};
     use tokio::sync::watch;
 
     use super::{Drain, Duration, Ending, FRAME_MAX, Frame, Method, Seen, Socket};
     use super::{connection_frame, connection_method, finish, report_frame};
+    use crate::drain::LossWarnings;
 
     #[test]
     fn the_relay_notices_a_no_ack_consumer() {
@@ -368,13 +368,13 @@ mod tests {
                 open_ok: true,
                 ..Seen::default()
             };
-            let (drains, warnings) = (watch::Sender::new(()), Arc::<Throttle>::default());
+            let (drains, warnings) = (watch::Sender::new(()), Arc::<LossWarnings>::default());
             let address = ([127, 0, 0, 1], 1).into();
             let guard = Drain::new(&drains, Arc::clone(&warnings), address, Duration::ZERO);
             let to_client = (Socket::new(Box::new(to_client)), Seen::default());
             let to_owner = (Socket::new(Box::new(to_owner)), from_owner);
             finish(ending, to_client, to_owner, Some(guard)).await;
-            assert_eq!(warnings.is_due(), !is_warned);
+            assert_eq!(warnings.throttle.is_due(), !is_warned);
         }
     }
 

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use crate::codec::PROTOCOL_HEADER;
 use crate::connection::{self, HANDSHAKE_TIME};
-use crate::drain::Drain;
+use crate::drain::{Drain, LossWarnings};
 use crate::protocol::close_frame;
 use crate::socket::Socket;
 use crate::{Exception, ReplyCode, relay};
@@ -93,7 +93,7 @@ struct Inner {
     drains: watch::Sender<()>,
     warnings: Throttle,
     /// Limits the warnings about lost deliveries, which other warnings must not suppress.
-    loss_warnings: Arc<Throttle>,
+    loss_warnings: Arc<LossWarnings>,
 }
 
 /// The server-wide limits on connections, channels and memory. Each access token may use only part
@@ -150,6 +150,7 @@ impl Server {
             };
             drop(listener);
             self.close_connections(time_left).await;
+            self.0.loss_warnings.suppressed.write();
         })
     }
 

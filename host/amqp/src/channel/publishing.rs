@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
+use std::sync::Arc;
 use std::time::Duration;
 
 use oncue_core::names::QueueName;
@@ -16,6 +17,7 @@ use super::refusal::{self, Subject};
 use super::{Context, Result};
 use crate::codec::methods::BasicPublish;
 use crate::link::Blocked;
+use crate::suppressed::Suppressed;
 use crate::{Exception, ReplyCode};
 
 /// How long the store may hold up a publish before the client is sent `connection.blocked`.
@@ -32,6 +34,9 @@ pub(super) const STALL_REASON: &str = "the broker is waiting for its message sto
 /// Publishes that are still not stored by then are abandoned. They were never confirmed to the
 /// client.
 const STALLS_WHEN_GONE: u32 = 5;
+
+const REFUSALS: &str = "since the last warning, full queues refused more AMQP publishes, and the \
+    publisher was not notified; turn on publisher confirms";
 
 pub(super) struct Publishing {
     context: Context,
@@ -50,6 +55,8 @@ pub(super) struct Publishing {
     blocked: Option<Blocked>,
     /// Whether a refused publish has been logged, which is done once per channel.
     has_logged_refusal: bool,
+    /// The later refusals of which the publisher was not notified.
+    unlogged: Option<Arc<Suppressed>>,
     /// Whether a publish has failed in a way that closes the channel.
     has_failed: bool,
 }
@@ -64,6 +71,7 @@ impl Publishing {
             stalls_at: None,
             blocked: None,
             has_logged_refusal: false,
+            unlogged: None,
             has_failed: false,
         }
     }
@@ -197,7 +205,8 @@ impl Publishing {
     }
 
     /// Logs a warning, once per channel, that a full queue refused a publish. Does nothing if
-    /// publisher confirms are on, because the client then receives a nack.
+    /// publisher confirms are on, because the client then receives a nack. Further refusals are
+    /// counted, and logged later.
     ///
     /// The channel stays open, because one full reply queue must not stop an RPC server from
     /// answering its other callers.
@@ -210,6 +219,10 @@ impl Publishing {
                 "queue \"{queue}\" is full and refused an AMQP publish, and the publisher was not \
                  notified; drain the queue, and turn on publisher confirms"
             );
+        } else if self.confirms.is_none() {
+            let connection = Some(self.context.client.id);
+            let create = || Suppressed::new(REFUSALS, connection);
+            self.unlogged.get_or_insert_with(create).add();
         }
     }
 

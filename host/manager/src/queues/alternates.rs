@@ -11,6 +11,7 @@ use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
 use super::ManagerState;
+use super::declared::unlogged::{INTERVAL, Source};
 use super::rerouting::resolve_publish;
 use crate::contract::routing::Publish;
 
@@ -117,6 +118,10 @@ impl ManagerState {
             tracing::warn!(%exchange, %alternate,
                 "a message that matched no binding was dropped, because the alternate exchange \
                  does not exist or leads to no queue");
+        } else {
+            let source = Source::Exchange(exchange.clone());
+            let due = self.now().after(INTERVAL);
+            self.declared.unlogged.add(source, "unroutable", due);
         }
     }
 }

@@ -153,6 +153,7 @@ impl Manager {
     fn run_periodic_checks(&mut self, now: Timestamp) {
         let (cx, started) = (&mut self.cx, self.stats.started);
         self.shared.backups.release_idle(now);
+        self.shared.declared.unlogged.write_due(now);
         self.retention.prune(cx, now);
         self.expired_state.sweep(cx, now);
         self.stale_marks.sweep(cx, now);

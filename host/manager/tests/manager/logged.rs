@@ -41,6 +41,7 @@ impl Subscriber for Lines {
                 match field.name() {
                     "message" => self.0.insert_str(0, &format!("{value:?}")),
                     "reason" | "error" => self.0.push_str(&format!(": {value:?}")),
+                    "count" => self.0.push_str(&format!(" count={value:?}")),
                     _ => {}
                 }
             }

@@ -6,13 +6,11 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::declared::{DeathReason, Declaration};
 use oncue_core::names::QueueName;
-use oncue_core::time::{Millis, Timestamp};
+use oncue_core::time::Timestamp;
 
 use super::DeclaredQueue;
+use super::unlogged::{INTERVAL, Source};
 use crate::queues::ManagerState;
-
-/// The minimum time between two warnings about one queue, in milliseconds.
-const INTERVAL: Millis = 60_000;
 
 /// The state of one queue's warnings about dropped messages.
 #[derive(Debug, Default)]
@@ -52,8 +50,8 @@ pub(crate) fn is_disposable(declaration: &Declaration) -> bool {
 }
 
 impl ManagerState {
-    /// Logs that `queue` has dropped a message, at most once per [`INTERVAL`]. Does nothing if such
-    /// a drop is routine.
+    /// Logs that `queue` has dropped a message, at most once per [`INTERVAL`]. Further drops are
+    /// counted, and logged when the interval ends. Does nothing if such a drop is routine.
     pub(super) fn log_drop(
         &self,
         queue: &QueueName,
@@ -68,10 +66,15 @@ impl ManagerState {
             return;
         }
         let (last_used, now) = (declared.last_used(), self.now());
-        if !declared.discards.log.lock().note(last_used, now) {
+        let reason = reason.as_str();
+        let mut log = declared.discards.log.lock();
+        let (is_due, next_warning) = (log.note(last_used, now), log.next_warning);
+        drop(log);
+        if !is_due {
+            let (source, due) = (Source::Queue(queue.clone()), next_warning.unwrap_or(now));
+            self.declared.unlogged.add(source, reason, due);
             return;
         }
-        let reason = reason.as_str();
         let dropped = declared.discards.dropped.load(Ordering::Relaxed);
         tracing::warn!(%queue, reason, dropped, "a queue is dropping messages; check its \
              consumers. To keep such messages, declare the queue with an x-dead-letter-exchange \

@@ -22,6 +22,7 @@ pub(crate) mod stored;
 mod subscribed;
 mod tally;
 mod undeliverable;
+pub(crate) mod unlogged;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -301,6 +302,7 @@ pub(crate) struct DeclaredQueues {
     marks: stored::PendingMarks,
     pub(crate) shares: Shares,
     pub(crate) losses: Losses,
+    pub(crate) unlogged: Arc<unlogged::UnloggedDrops>,
     pub(crate) subscriber_rights: SubscriberRights,
     dead_lettered: [Count; DeathReason::ALL.len()],
     dropped: [Count; DeathReason::ALL.len()],

@@ -9,6 +9,7 @@ use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use parking_lot::Mutex;
 
+use super::unlogged::{INTERVAL, Source};
 use crate::queues::{ManagerState, QueueState};
 
 /// The maximum combined size of one access token's private queues, in bytes. At this size, they
@@ -121,7 +122,7 @@ impl QueueState {
 
 impl ManagerState {
     /// Logs a warning that `queue` is dropping messages because its owner's size quota is used up.
-    /// The warning is logged once per queue.
+    /// The warning is logged once per queue. Further drops are counted, and logged later.
     #[cold]
     pub(super) fn warn_of_full_share(&self, queue: &QueueName) {
         // The messages are dropped rather than rejected, so that one subscriber cannot block the
@@ -137,6 +138,9 @@ impl ManagerState {
                 "messages are being dropped, because the private queues (exclusive and \
                  server-named) of one access token have reached their combined size limit; drain \
                  or unbind those queues");
+        } else if account.is_some() {
+            let (source, due) = (Source::Queue(queue.clone()), self.now().after(INTERVAL));
+            self.declared.unlogged.add(source, "size_limit", due);
         }
     }
 }

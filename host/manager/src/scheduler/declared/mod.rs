@@ -33,6 +33,7 @@ use super::staged::Staged;
 use crate::contract::declared::DeclaredCommand;
 use crate::contract::error::ApiError;
 use crate::queues::declared::stored::{DeclaredRow, ROW_PREFIX, row_name};
+use crate::queues::declared::unlogged::FinalSummary;
 use crate::queues::declared::{DeclaredQueue, DeletionCause};
 use crate::queues::{ManagerState, Phase, QueueState};
 
@@ -148,6 +149,7 @@ pub(crate) struct DeclaredTable {
     too_long: BTreeMap<QueueName, Arc<QueueState>>,
     pub(super) deletions: Deletions,
     discarding: Discarding,
+    final_summary: Option<FinalSummary>,
 }
 
 impl DeclaredTable {
@@ -168,6 +170,8 @@ impl DeclaredTable {
             self.recovered.insert(queue, row);
         }
         repair::recover(shared, recovered);
+        self.final_summary
+            .get_or_insert_with(|| FinalSummary(Arc::clone(&shared.declared.unlogged)));
         Ok(())
     }
 
@@ -269,6 +273,7 @@ impl DeclaredTable {
         }
         self.set_check(&queue.name, None);
         self.too_long.remove(&queue.name);
+        shared.declared.unlogged.write_queue(&queue.name);
         self.deletions.finish(shared, queue);
     }
 

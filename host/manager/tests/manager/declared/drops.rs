@@ -3,12 +3,12 @@
 use oncue_core::declared::ArgumentValue::Integer;
 use oncue_core::declared::Declaration;
 use oncue_manager::contract::consumer::{Ending, Subscribe};
-use oncue_manager::contract::declared::Connection;
+use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::PutOptions;
 
 use super::{
-    TO_DEFAULT, bind_to_fanout, create, dead_letters_to, declare, durable, exclusive, is_stored,
-    loss, new_queue,
+    TO_DEFAULT, bind_to_fanout, create, dead_letters_to, declare, delete, durable, exclusive,
+    is_stored, loss, new_queue,
 };
 use crate::logged::logged;
 use crate::rig::Rig;
@@ -53,6 +53,48 @@ fn a_durable_queue_logs_its_drops_once_a_minute() {
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(lines[0].contains(reason), "{lines:?}");
     }
+}
+
+#[test]
+fn suppressed_drops_are_counted_after_the_interval_at_deletion_and_at_shutdown() {
+    for ending in ["interval", "deletion", "shutdown"] {
+        // The rig outlives the captured log, unless the shutdown is under test.
+        let mut kept = None;
+        let lines = logged("since the last warning", || {
+            let declaration = durable(&[("x-message-ttl", Integer(500))]);
+            let mut rig = with_queue(declaration, &Connection::default());
+            for _ in 0..4 {
+                put(&mut rig, true);
+            }
+            for _ in 0..(if ending == "interval" { 130 } else { 4 }) {
+                rig.advance(1_000);
+            }
+            if ending == "deletion" {
+                assert_eq!(delete(&mut rig, "q", DeleteIf::default()), Ok(0));
+            }
+            kept = (ending != "shutdown").then_some(rig);
+        });
+        drop(kept);
+        assert_eq!(lines.len(), 1, "{ending}: {lines:?}");
+        assert!(lines[0].contains("expired"), "{lines:?}");
+        assert!(lines[0].contains("count=3"), "{lines:?}");
+    }
+}
+
+#[test]
+fn a_queue_with_an_alarm_is_not_called_a_normal_retry_queue() {
+    let mut rig = Rig::new();
+    let ttl = ("x-message-ttl", Integer(500));
+    declare(&mut rig, "q", &[ttl, TO_DEFAULT, dead_letters_to("gone")]);
+    put(&mut rig, true);
+    for _ in 0..4 {
+        rig.advance(1_000);
+    }
+    assert!(loss(&mut rig).is_some());
+    put(&mut rig, true);
+    let sentence = rig.explain("q").sentence;
+    assert!(sentence.contains("no consumer is attached"), "{sentence}");
+    assert!(!sentence.contains("normal"), "{sentence}");
 }
 
 #[test]
