@@ -57,11 +57,16 @@ fn a_recorded_refusal_of_other_data_does_not_reproduce_a_failure() {
     assert!(!text().contains("conditionally"));
 
     let larger = recording.replace("has 200 bytes", "has 300 bytes");
-    desk.write("failure.json", larger);
-    let report = desk.replay(&fix, "diverged");
-    says(&report["replayed"]["detail"], "now sends 200 bytes");
+    desk.write("failure.json", &larger);
+    desk.replay(&fix, "same-end");
+    assert!(!text().contains("conditionally"));
 
-    let unknown = recording.replace("has 200 bytes", "has many bytes");
+    desk.write("failure.json", larger.replace("most 100", "most 200"));
+    let report = desk.replay(&fix, "diverged");
+    says(&report["notes"][0], "now sends 200 bytes");
+    assert_eq!(report["replayed"]["detail"], report["recorded"]["detail"]);
+
+    let unknown = recording.replace("most 100", "most many");
     desk.write("failure.json", unknown);
     says(&desk.replay(&fix, "same-end")["notes"][0], "recorded error");
     says(&text(), "conditionally reproduced: task");

@@ -21,7 +21,7 @@ pub(super) enum Doubt {
 /// Returns the strongest doubt about the recorded errors that a changed handler received.
 pub(super) fn doubt(evidence: &Evidence<'_>) -> Option<Doubt> {
     let puts = &evidence.refused_puts;
-    puts.iter().find_map(smaller).or_else(|| {
+    puts.iter().find_map(within_limit).or_else(|| {
         let put = puts.iter().find(|put| may_depend_on_message(put));
         let call = put.map(|put| &put.call).or(evidence.failed_request())?;
         Some(Doubt::Assumed(format!(
@@ -32,13 +32,13 @@ pub(super) fn doubt(evidence: &Evidence<'_>) -> Option<Doubt> {
     })
 }
 
-/// Returns a doubt if `put` is smaller than the message that was refused as too large.
-fn smaller(put: &RefusedPut) -> Option<Doubt> {
+/// Returns a doubt if `put` is within the size limit that refused the recorded message.
+fn within_limit(put: &RefusedPut) -> Option<Doubt> {
     let RefusedPut { call, size, error } = put;
-    let refused = refused_size(error).filter(|refused| size < refused)?;
+    let limit = size_limit(error).filter(|limit| size <= limit)?;
     Some(Doubt::Unrecorded(format!(
-        "a call ({call}) now sends {size} bytes, but the recording has a result only for \
-         {refused} bytes; test the change with \"oncue dev\""
+        "a call ({call}) now sends {size} bytes, which is within the limit of {limit}, but it \
+         received the recorded error for a larger message; test the change with \"oncue dev\""
     )))
 }
 
@@ -48,18 +48,21 @@ fn may_depend_on_message(put: &RefusedPut) -> bool {
         (Call::Put { .. }, PortError::Other(text)) => {
             !matches!(Code::split(text).1, Some(Code::PutDisabled))
         }
-        (Call::Put { .. }, error) => refused_size(error).is_none(),
+        (Call::Put { .. }, error) => size_limit(error).is_none(),
         // The routing key of a publish selects the queues, and is not recorded.
         _ => true,
     }
 }
 
-/// Returns the size of a body that was refused as too large. A recording has that size only in the
+/// Returns the limit in bytes that a refused body exceeded. A recording has that limit only in the
 /// text of the error.
-fn refused_size(error: &PortError) -> Option<u64> {
+fn size_limit(error: &PortError) -> Option<u64> {
     let PortError::TooLarge(text) = error else {
         return None;
     };
     let (_, rest) = text.split_once("the body has ")?;
-    rest.split_once(" bytes")?.0.parse().ok()
+    let (_, limit) = rest
+        .split_once(" accepts at most ")
+        .or_else(|| rest.split_once(" x-max-length-bytes of "))?;
+    limit.split_once(';')?.0.parse().ok()
 }

@@ -150,8 +150,7 @@ impl Report {
             Some(Doubt::Unrecorded(reason)) => {
                 self.verdict = Verdict::Diverged;
                 self.replayed.outcome = None;
-                self.replayed.detail = reason;
-                self.backtrace = None;
+                self.notes.insert(0, reason);
             }
             Some(Doubt::Assumed(note)) => {
                 self.is_conditional = true;
