@@ -43,6 +43,7 @@ fn a_redrive_waits_for_the_resent_copy_of_an_earlier_message() {
         }
         let (code, _, talk) = oncue(&host, &redrive);
         assert!(code == 4 && talk.contains("resent copy"), "{code} {talk}");
+        assert!(talk.contains("go first"), "{talk}");
         assert_eq!(host.depth("q"), 2);
         for body in ["1", "2"] {
             assert_eq!(done(&host, &["get", "q"]).trim(), body);

@@ -115,8 +115,9 @@ impl SkipReason {
             }
             Self::AwaitsResentCopy => {
                 "the message would overtake the resent copy of an earlier message of its group. \
-                 Repeat the redrive when the copy has been handled. To redrive anyway, select the \
-                 messages by id"
+                 Repeat the redrive when the copy has been handled. Waiting messages of the group \
+                 will then go first, even later ones. To override this check and keep the message \
+                 ahead of those and of the copy, redrive it by id now"
             }
             Self::ForbiddenKey => {
                 "your token may not redrive this message. One of its routing keys names a queue \
