@@ -9,7 +9,6 @@ use oncue_core::message::{Header, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 
-use super::resent_copies::position_of;
 use super::selection::{MessageGroup, Selection};
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
@@ -30,8 +29,6 @@ const UNCONDITIONAL_PAGES: usize = 100;
 pub(super) struct OriginalPut {
     time: Timestamp,
     id: MessageId,
-    /// Where the message belongs in its group (see [`position_of`]).
-    pub(super) position: Sequence,
 }
 
 impl OriginalPut {
@@ -41,7 +38,6 @@ impl OriginalPut {
         Self {
             time: header.put_time,
             id: exported.unwrap_or(header.id),
-            position: position_of(header),
         }
     }
 

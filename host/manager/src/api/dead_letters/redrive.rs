@@ -6,7 +6,6 @@ use oncue_core::message::Attempts;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Disposition;
 
-use super::resent_copies::position_of;
 use super::selection::group_of;
 use super::{DeadLetterFilter, DeadLettersDone, SkipReason};
 use crate::api::handle::DeadLetters;
@@ -42,7 +41,7 @@ impl DeadLetters<'_> {
     ///
     /// - Messages that their sender was not permitted to put. Select them by reason or by id.
     /// - Messages whose database transaction could run twice. Select them by id.
-    /// - Messages that would arrive out of order in their group. Select them by id.
+    /// - Messages that may arrive out of order in their group. Select them by id.
     /// - Messages that have expired or were already resent. Set `include_expired` or
     ///   `include_resent`.
     ///
@@ -60,7 +59,7 @@ impl DeadLetters<'_> {
         let elsewhere = self.oldest_elsewhere(queue, filter).await?;
         let selection = self.select_dead_letters(queue, filter).await?;
         let overtaken = self.first_overtaken(queue, &selection).await?;
-        let awaiting = self.first_awaiting_copy(queue, &selection).await?;
+        let copies = self.skips_for_copies(queue, filter, &selection).await?;
         let (mut origins, mut held_back) = (BTreeSet::new(), 0);
         let (mut room, mut pending) = (RedriveRoom::default(), PendingChecks::default());
         let mut skips = BTreeMap::<(SkipReason, QueueName), u64>::new();
@@ -73,14 +72,14 @@ impl DeadLetters<'_> {
                 .map_err(&mut skip)
                 .ok()?;
             let group = group_of(message, record);
+            let doubt = group.as_ref().and_then(|group| copies.get(group));
+            if let Some((_, reason)) = doubt.filter(|it| it.0 <= message.header.id.sequence) {
+                skip(*reason);
+                return None;
+            }
             let first = group.as_ref().and_then(|group| overtaken.get(group));
             if first.is_some_and(|first| *first <= message.header.id.sequence) {
                 skip(SkipReason::ReordersGroup);
-                return None;
-            }
-            let first = group.as_ref().and_then(|group| awaiting.get(group));
-            if first.is_some_and(|first| *first <= position_of(&message.header)) {
-                skip(SkipReason::AwaitsResentCopy);
                 return None;
             }
             let oldest = group.and_then(|group| elsewhere.get(&group));

@@ -25,6 +25,7 @@ pub enum SkipReason {
     RepeatsRequest,
     ReordersGroup,
     AwaitsResentCopy,
+    UncertainOrder,
     ForbiddenKey,
     Duplicate,
     NotDue,
@@ -33,7 +34,7 @@ pub enum SkipReason {
 }
 
 impl SkipReason {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::InFlight,
         Self::QueueMissing,
         Self::QueueClearing,
@@ -43,6 +44,7 @@ impl SkipReason {
         Self::RepeatsRequest,
         Self::ReordersGroup,
         Self::AwaitsResentCopy,
+        Self::UncertainOrder,
         Self::ForbiddenKey,
         Self::Duplicate,
         Self::NotDue,
@@ -63,6 +65,7 @@ impl SkipReason {
             Self::RepeatsRequest => "repeats-request",
             Self::ReordersGroup => "reorders-group",
             Self::AwaitsResentCopy => "awaits-resent-copy",
+            Self::UncertainOrder => "uncertain-order",
             Self::ForbiddenKey => "forbidden-key",
             Self::Duplicate => "duplicate",
             Self::NotDue => "not-due",
@@ -114,10 +117,16 @@ impl SkipReason {
                  messages by id"
             }
             Self::AwaitsResentCopy => {
-                "the message would overtake the resent copy of an earlier message of its group. \
-                 Repeat the redrive when the copy has been handled. Waiting messages of the group \
-                 will then go first, even later ones. To override this check and keep the message \
-                 ahead of those and of the copy, redrive it by id now"
+                "the original queue has a resent copy that may belong before this message in its \
+                 group. If it does, repeat the redrive when the copy has been handled. Waiting \
+                 messages of the group will then go first, even later ones. Otherwise, or to keep \
+                 the message ahead of those and of the copy, redrive it by id now"
+            }
+            Self::UncertainOrder => {
+                "the order of the message's group is uncertain, because its dead letters include a \
+                 resent copy that may belong before another of them. Redrive them by id, one at a \
+                 time and in the right order. Wait until each has been handled before you redrive \
+                 the next"
             }
             Self::ForbiddenKey => {
                 "your token may not redrive this message. One of its routing keys names a queue \
