@@ -45,6 +45,8 @@ pub struct Replayed {
     pub largest_puts: BTreeMap<QueueName, u64>,
     /// The first 100 puts and publishes that received a recorded refusal from their destination.
     pub refused_puts: Vec<RefusedPut>,
+    /// The first get that asked to wait for a message and received a recorded empty result.
+    pub empty_wait: Option<Call>,
     pub cost: TaskCost,
 }
 

@@ -20,6 +20,7 @@ pub(super) struct Evidence<'a> {
     order: Vec<Option<usize>>,
     pub(super) sizes: Sizes,
     pub(super) refused_puts: Vec<RefusedPut>,
+    pub(super) empty_wait: Option<Call>,
 }
 
 impl<'a> Evidence<'a> {
@@ -32,6 +33,7 @@ impl<'a> Evidence<'a> {
             order,
             sizes: replayed.largest_puts.clone(),
             refused_puts: replayed.refused_puts.clone(),
+            empty_wait: replayed.empty_wait.clone(),
         }
     }
 
@@ -167,6 +169,7 @@ fn payload(call: &Call) -> Option<&'static str> {
 mod tests {
     use oncue_core::names::QueueName;
 
+    use super::super::recurrence::{Doubt, doubt};
     use super::*;
 
     fn evidence<'a>(recorded: &'a [Entry], order: &[Option<usize>]) -> Evidence<'a> {
@@ -175,6 +178,7 @@ mod tests {
             order: order.to_vec(),
             sizes: Sizes::new(),
             refused_puts: Vec::new(),
+            empty_wait: None,
         }
     }
 
@@ -206,6 +210,17 @@ mod tests {
             assert_eq!(both.check_equal_calls().is_ok(), is_evidence);
             assert_eq!(both.unchecked().len(), 1);
         }
+    }
+
+    #[test]
+    fn an_empty_get_makes_a_failure_conditional_only_if_the_get_waits() {
+        let (queue, select) = (QueueName::replies(), None);
+        let (call, answer) = (Call::Get { queue, select }, Answer::Empty);
+        let recorded = [Entry { call, answer }];
+        let mut get = evidence(&recorded, &[Some(0)]);
+        assert!(doubt(&get).is_none());
+        get.empty_wait = Some(recorded[0].call.clone());
+        assert!(matches!(doubt(&get), Some(Doubt::Assumed(_))));
     }
 
     #[test]

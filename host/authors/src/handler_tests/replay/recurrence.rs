@@ -14,22 +14,39 @@ use super::evidence::Evidence;
 pub(super) enum Doubt {
     /// The recorded error belongs to another message, so the call's result is unknown.
     Unrecorded(String),
-    /// The recorded error applies only if the handler still sends the data that caused it.
+    /// The recorded error applies only if the handler still sends the data that caused it, or
+    /// waits no longer than before.
     Assumed(String),
 }
 
 /// Returns the strongest doubt about the recorded errors that a changed handler received.
 pub(super) fn doubt(evidence: &Evidence<'_>) -> Option<Doubt> {
     let puts = &evidence.refused_puts;
-    puts.iter().find_map(within_limit).or_else(|| {
-        let put = puts.iter().find(|put| may_depend_on_message(put));
-        let call = put.map(|put| &put.call).or(evidence.failed_request())?;
-        Some(Doubt::Assumed(format!(
-            "a call ({call}) received its recorded error, but what the handler sent is not \
-             recorded; if this change corrects the body, options, headers or parameters, the call \
-             may succeed on a host, so test the change with \"oncue dev\""
-        )))
-    })
+    puts.iter()
+        .find_map(within_limit)
+        .or_else(|| unrecorded_data(evidence))
+        .or_else(|| evidence.empty_wait.as_ref().map(unrecorded_wait))
+}
+
+/// Returns a doubt if a recorded error may depend on the data that the handler sent.
+fn unrecorded_data(evidence: &Evidence<'_>) -> Option<Doubt> {
+    let puts = &evidence.refused_puts;
+    let put = puts.iter().find(|put| may_depend_on_message(put));
+    let call = put.map(|put| &put.call).or(evidence.failed_request())?;
+    Some(Doubt::Assumed(format!(
+        "a call ({call}) received its recorded error, but what the handler sent is not \
+         recorded; if this change corrects the body, options, headers or parameters, the call \
+         may succeed on a host, so test the change with \"oncue dev\""
+    )))
+}
+
+/// Returns the doubt about a get that asked to wait and received a recorded empty result.
+fn unrecorded_wait(call: &Call) -> Doubt {
+    Doubt::Assumed(format!(
+        "a call ({call}) received its recorded empty result, but waiting times are not recorded; \
+         if this change waits longer, the call may return a message on a host, so test the change \
+         with \"oncue dev\""
+    ))
 }
 
 /// Returns a doubt if `put` is within the size limit that refused the recorded message.

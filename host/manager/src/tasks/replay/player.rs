@@ -60,6 +60,8 @@ pub(super) struct Player {
     /// Whether the handler asked to wait for a message or a reply. A replay skips such waits, so
     /// its timing may differ from the original run.
     pub(super) has_skipped_wait: bool,
+    /// The first get that asked to wait for a message and received a recorded empty result.
+    pub(super) empty_wait: Option<Call>,
     /// The replay's in-memory copy of the handler's key-value state. It holds the entries that the
     /// handler has read or written in committed units of work. `None` means that the key does not
     /// exist.
@@ -83,6 +85,7 @@ impl Player {
             kinds: CallKinds::default(),
             drawn: 0,
             has_skipped_wait: false,
+            empty_wait: None,
             clocks: Default::default(),
             state: BTreeMap::new(),
             puts: Vec::new(),
@@ -107,6 +110,7 @@ impl Player {
                 puts: std::mem::take(&mut self.puts),
                 largest_puts: std::mem::take(&mut self.largest_puts),
                 refused_puts: std::mem::take(&mut self.refused_puts),
+                empty_wait: self.empty_wait.take(),
                 cost,
             });
         }

@@ -171,14 +171,20 @@ impl Mode for ReplaySession {
         let (call, own) = (get_call(&self.task, &options), &self.task.spec.queue);
         let queue = options.queue.as_ref().unwrap_or(own);
         let is_next = matches!(call, Call::Get { select: None, .. }) && queue == own;
-        self.player.lock().has_skipped_wait |= options.wait.unwrap_or(0) > 0;
+        let waits = options.wait.unwrap_or(0) > 0;
+        self.player.lock().has_skipped_wait |= waits;
         let access = self.task.may_get(queue).map(drop);
         match self.replayed(&call, access).await? {
             Some(Answer::Message(RecordedMessage(message))) => {
                 self.task.unit.lock().got(Arc::clone(&message), None);
                 Ok(Got::Message(message))
             }
-            Some(Answer::Empty) => Ok(Got::Empty),
+            Some(Answer::Empty) => {
+                if waits {
+                    self.player.lock().empty_wait.get_or_insert(call);
+                }
+                Ok(Got::Empty)
+            }
             Some(Answer::Stop) => Ok(Got::Stop),
             // A fixed handler asks for more messages, and a host may always reply with stop.
             None if is_next => Ok(Got::Stop),
