@@ -49,6 +49,9 @@ def _stays_unretrieved(future: Any, caller: FrameType) -> bool:
             if not isinstance(future._exception, type(outer._exception)):
                 return True
             unfinished.log_discarded(future._exception, "gather() already raised one of this class")
+        case "asyncio.tasks", "_done_callback" if caller.f_locals["return_exceptions"]:
+            # A cancelled `gather` collects the exceptions, but never returns them.
+            return bool(caller.f_locals["outer"]._cancel_requested)
         case "asyncio.tasks", "_on_completion":
             # `wait` only checks for FIRST_EXCEPTION.
             return True

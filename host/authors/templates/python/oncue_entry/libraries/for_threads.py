@@ -26,6 +26,16 @@ class _Future(Future[Any]):
             _unread.pop(self, None)
         return super().exception(timeout)
 
+    def add_done_callback(self, fn: Callable[[Future[Any]], object]) -> None:
+        def call(future: Future[Any]) -> None:
+            try:
+                fn(future)
+            except Exception as error:
+                # The base class would only log it. The new key keeps it from being retrieved.
+                _unread[Future()] = error
+
+        super().add_done_callback(call)
+
     def cancel(self) -> bool:
         if (error := _unread.get(self)) is not None:
             # `Executor.map` cancels the remaining futures when it raises the first exception.
