@@ -233,6 +233,46 @@ fn the_go_kit_does_a_handlers_usual_work() {
 
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_go_message_does_not_commit_while_a_worker_is_blocked_in_its_job() {
+    require(&["go"]);
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let folder = new_project(place.path(), "workers", "go");
+    let source = include_str!("../../fixtures/kits/go_workers/main.go");
+    fs::write(folder.join("main.go"), source).expect("written");
+    let project = build_from(&folder, "go-workers");
+    for (mode, error) in [
+        ("bucket-sleep", None),
+        ("timer", Some("a goroutine of main is not idle")),
+        ("endless-timer", Some("start-up has not finished")),
+    ] {
+        let case = tempfile::tempdir().expect("a temporary directory");
+        let write = |name: &str, text: String| {
+            fs::write(case.path().join(name), text).expect("written");
+        };
+        let input = json!({"messages": [{"text": "job"}]});
+        let puts = json!([{"queue": "workers.out", "text": "job"}]);
+        let expected = json!({"messages": [{"outcome": "committed"}], "puts": puts});
+        write("input.json", input.to_string());
+        write("expected.json", expected.to_string());
+        // A handler that leaves work unfinished takes all of its deadline.
+        let limits = error.map_or("", |_| "deadline = '3s'");
+        let grants = format!("put = ['workers.out']\nenvironment = {{MODE = '{mode}'}}");
+        write(
+            "workers.toml",
+            format!("[process]\n{limits}\n[process.grants]\n{grants}\n[queue.workers]"),
+        );
+        let mut test = project.test(case.path());
+        test.args(["--faults", "none", "-o", "json", "--manifest"]);
+        let output = test.arg(case.path().join("workers.toml")).output();
+        let output = output.expect("the binary runs");
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.success(), error.is_none(), "{output:?}");
+        assert!(error.is_none_or(|text| report.contains(text)), "{report}");
+    }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_go_program_that_opens_a_udp_socket_is_not_built() {
     require(&["go"]);
     let place = tempfile::tempdir().expect("a temporary directory");

@@ -15,7 +15,7 @@ const (
 	firstPause, longestPause = 100 * time.Microsecond, 100 * time.Millisecond
 	// The time before the deadline that is kept for reporting the failure.
 	deadlineMargin = 50 * time.Millisecond
-	// How often to yield after main, so that its goroutines reach the place where they idle.
+	// How often to yield after main, so that its goroutines start their timers.
 	startupYields = 10
 )
 
@@ -30,9 +30,10 @@ func periodicHint() string {
 }
 
 var (
-	// The goroutines that outlived main, by id, with the source lines at which each idles. The
-	// lines are empty for a goroutine that was still starting, which may then idle anywhere.
+	// The goroutines that outlived main, by id, with the source lines at which each idles.
 	background = map[string]string{}
+	// Whether start-up has finished. From then on, background does not change.
+	hasStarted bool
 	// The timers and tickers that main left and that messages do not wait for.
 	backgroundTimers   = map[pendingTimer]bool{}
 	allowsPeriodicWork bool
@@ -71,27 +72,37 @@ func (g goroutine) runsCleanup() bool {
 		strings.Contains(g.stack, "\nruntime.runFinalizers(")
 }
 
-// noteBackground records the goroutines and timers that main and the packages' init functions left.
-func noteBackground() {
+// isBlocked reports whether only another goroutine or a timer can make the goroutine continue. A
+// goroutine that sleeps or waits for the garbage collector continues by itself.
+func (g goroutine) isBlocked() bool {
+	return g.state != "runnable" && g.state != "sleep" && !strings.Contains(g.state, "GC")
+}
+
+// noteBackgroundTimers records the periodic work that main and the packages' init functions left.
+func noteBackgroundTimers() {
 	findTimerHeap()
 	for yields := 0; yields < startupYields && runtime.NumGoroutine() > 1; yields++ {
 		runtime.Gosched()
 	}
-	timers := pendingTimers()
-	for _, other := range otherGoroutines() {
-		// A sleeping goroutine is never idle, because a message's work may be waiting for it.
-		isBusy := other.state == "runnable" || other.state == "sleep"
-		if isBusy || len(timers) > 0 && !allowsPeriodicWork {
-			background[other.id] = ""
-		} else {
-			background[other.id] = other.lines()
-		}
-	}
 	if allowsPeriodicWork {
-		for _, timer := range timers {
+		for _, timer := range pendingTimers() {
 			backgroundTimers[timer] = true
 		}
 	}
+}
+
+// awaitStartup waits until the goroutines of main are blocked and no timer is pending, and records
+// where each goroutine idles. It must succeed before the first message is handled, because a
+// goroutine that blocks later may be in the middle of a message's work.
+func awaitStartup() error {
+	if hasStarted {
+		return nil
+	}
+	if err := awaitUnfinishedWork(); err != nil {
+		return fmt.Errorf("the handler was not called, because start-up has not finished: %w", err)
+	}
+	hasStarted = true
+	return nil
 }
 
 // awaitUnfinishedWork waits until the handler's goroutines have ended, those of main are idle, and
@@ -124,26 +135,43 @@ func awaitUnfinishedWork() error {
 			return unfinishedGoroutine(busy)
 		case !isBusy && isLate():
 			return fmt.Errorf("%s at the deadline; stop the timer or cancel its context before "+
-				"the handler returns, or, %s", timer.description, periodicHint())
+				"%s returns, or, %s", timer.description, currentFunction(), periodicHint())
 		}
 		time.Sleep(pause)
 	}
 }
 
+// currentFunction names the function whose work the kit is waiting for.
+func currentFunction() string {
+	if hasStarted {
+		return "the handler"
+	}
+	return "main"
+}
+
 func unfinishedGoroutine(busy goroutine) error {
 	if _, isBackground := background[busy.id]; isBackground {
 		return fmt.Errorf("a goroutine of main is not idle at the deadline; let it finish its work "+
-			"before the handler returns, or, %s: goroutine %s", periodicHint(), busy.stack)
+			"before %s returns, or, %s: goroutine %s",
+			currentFunction(), periodicHint(), busy.stack)
 	}
 	return fmt.Errorf("a goroutine has not ended by the deadline; wait for it or stop it "+
 		"before the handler returns, or start it in main: goroutine %s", busy.stack)
 }
 
+// firstUnfinishedGoroutine returns a goroutine that is not idle. During start-up, it also records
+// where each goroutine is, so the list that ends start-up supplies the idle places.
 func firstUnfinishedGoroutine() (goroutine, bool) {
-	for _, other := range otherGoroutines() {
+	others := otherGoroutines()
+	if !hasStarted {
+		clear(background)
+		for _, other := range others {
+			background[other.id] = other.lines()
+		}
+	}
+	for _, other := range others {
 		idleLines, isBackground := background[other.id]
-		isIdle := other.lines() == idleLines || idleLines == "" && other.state != "sleep"
-		if !isBackground || other.state == "runnable" || !isIdle {
+		if !isBackground || !other.isBlocked() || other.lines() != idleLines {
 			return other, true
 		}
 	}

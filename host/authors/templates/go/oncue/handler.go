@@ -100,12 +100,15 @@ func onMessage(handle uint32) (address uint32) {
 	abi.HandlerCalls++
 	if handler == nil {
 		runMain()
-		noteBackground()
+		noteBackgroundTimers()
 	}
 	if handler == nil {
 		panic("no handler; call oncue.Handle in main")
 	}
-	err := handler(&Message{handle})
+	err := awaitStartup()
+	if err == nil {
+		err = handler(&Message{handle})
+	}
 	if err == nil {
 		err = awaitUnfinishedWork()
 	}
