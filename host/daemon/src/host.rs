@@ -55,7 +55,10 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
         tracing::warn!(
             "the data directory was replaced by a copy, such as one made with cp, rsync or tar. \
              Any changes made after the copy was taken are lost. Other queue managers may have \
-             seen those changes, so every channel waits until you run \"oncue channel reset\""
+             seen those changes, so every outgoing channel waits until you run \"oncue channel \
+             reset\". Incoming channels do not wait, and an idle one does not detect missing \
+             messages. Run \"oncue channel ping NAME\" on each sending queue manager, where NAME \
+             is the name of this queue manager"
         );
     }
     if let Some(warning) = put_back::copy_elsewhere_warning(&home.data) {
