@@ -128,6 +128,9 @@ impl<'a> Leases<'a> {
             let taken = self.shared.clock.timeout(wait, taking).await;
             taken.unwrap_or(Ok(None))?
         };
+        if !selective {
+            self.shared.note_poll(&queue_state);
+        }
         let Some((held, messages)) = taken else {
             self.shared.check_undamaged(&request.queue)?;
             return Ok(Vec::new());

@@ -241,7 +241,9 @@ impl Receiver {
             );
             return Err(ApiError::new(Code::QueueLocked, text));
         }
-        let Some((held, message)) = subscribers.take_one(shared)? else {
+        let taken = subscribers.take_one(shared)?;
+        shared.note_poll(&subscribers.queue);
+        let Some((held, message)) = taken else {
             shared.check_undamaged(queue)?;
             return Ok(None);
         };

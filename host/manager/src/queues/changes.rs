@@ -47,6 +47,16 @@ impl ManagerState {
         queue_state.wakeups().mark(true, &ToLoop(self, queue_state));
     }
 
+    /// Records a get without a filter, so that the alarms expect the queue to be consumed. Only the
+    /// first call for a queue notifies the scheduler.
+    #[inline]
+    pub(crate) fn note_poll(&self, queue_state: &Arc<QueueState>) {
+        if !queue_state.was_polled() {
+            queue_state.polled.store(true, Ordering::SeqCst);
+            self.mark(queue_state);
+        }
+    }
+
     /// Applies `delta` to a queue's message counts.
     ///
     /// Returns the queue if messages became ready, in which case the caller must wake its waiting

@@ -67,6 +67,9 @@ pub struct QueueState {
     /// Set when a put is rejected because the queue is full. The scheduler clears the flag when it
     /// reads it.
     pub(super) refused: AtomicBool,
+    /// Whether a client has requested the next message since the host started. Unlike
+    /// `last_input_closed`, this does not delay the trigger.
+    pub(super) polled: AtomicBool,
 }
 
 /// The fields that change with every message. They are allocated separately to avoid false sharing
@@ -138,6 +141,7 @@ impl QueueState {
             serial: AtomicU64::new(0),
             idle: AtomicBool::new(false),
             refused: AtomicBool::new(false),
+            polled: AtomicBool::new(false),
         })
     }
 
@@ -211,6 +215,11 @@ impl QueueState {
     /// resets the flag.
     pub(crate) fn is_refused(&self) -> bool {
         self.refused.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether [`super::ManagerState::note_poll`] has been called for the queue.
+    pub(crate) fn was_polled(&self) -> bool {
+        self.polled.load(Ordering::SeqCst)
     }
 
     /// Returns whether the queue has rejected a put for being full, and resets that flag.

@@ -89,7 +89,7 @@ impl ConsumedQueues {
     /// Remembers the queue if a consumer has used it since the host started. Alarms use this to
     /// detect consumers that do not return after a restart.
     pub(super) fn observe(&mut self, entry: &QueueEntry, state: &QueueState) {
-        if is_used_in_this_run(entry)
+        if (is_used_in_this_run(entry) || has_polling_consumer(state))
             && !self.known.contains(&entry.name)
             && (!entry.name.is_reserved() || entry.name.is_dead_letter())
             && !state.declaration().is_some_and(is_disposable)
@@ -150,6 +150,13 @@ fn is_in_use(entry: &QueueEntry, now: Timestamp) -> bool {
     entry.waiting_inputs > 0
         || entry.counts.leased > 0
         || (entry.last_input_closed).is_some_and(|time| now.since(time) < CONSUMER_LINGER)
+}
+
+/// Returns whether a get has read the queue. A client's private reply queue does not count.
+fn has_polling_consumer(state: &QueueState) -> bool {
+    state.was_polled()
+        && !state.name.is_server_named()
+        && !state.declaration().is_some_and(|it| it.exclusive)
 }
 
 fn is_used_in_this_run(entry: &QueueEntry) -> bool {

@@ -2,10 +2,12 @@
 
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::GetRequest;
+use oncue_manager::contract::consumer::Ending;
 use oncue_manager::contract::status::Leased;
 
 use super::{STEP, STEPS, check_outage, pass};
 use crate::rig::Rig;
+use crate::subscriptions::open;
 use crate::trigger_types::outside_get;
 use crate::values::{name, plain};
 
@@ -77,6 +79,45 @@ fn a_consumer_that_is_gone_raises_an_alarm_that_survives_a_restart() {
     let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
     pass(&mut rig, STEPS, &mut |_| {});
     assert_eq!(rig.alarm("no-progress").unwrap().since, since);
+}
+
+#[test]
+fn a_polling_amqp_consumer_that_is_gone_raises_an_alarm() {
+    for (has_message, auto_ack) in [(true, true), (true, false), (false, false)] {
+        let mut rig = Rig::new();
+        rig.define("q", &[("trigger", "none")]);
+        if has_message {
+            rig.put("q", "first");
+        }
+        let mut receiver = open(&mut rig);
+        let got = receiver.get(&name("q"), auto_ack).unwrap();
+        assert_eq!(got.is_some(), has_message);
+        receiver.close(Ending::Lost);
+        rig.settle();
+        rig.put("q", "second");
+        pass(&mut rig, 2 * STEPS, &mut |_| {});
+        let alarm = rig.alarm("no-progress");
+        assert!(alarm.is_some(), "{has_message} {auto_ack}");
+    }
+}
+
+#[test]
+fn an_empty_get_counts_as_a_consumer_unless_it_has_a_filter() {
+    for correlation_id in [None, Some("reply".to_owned())] {
+        let mut rig = Rig::new();
+        rig.define("q", &[("trigger", "none")]);
+        let is_consumer = correlation_id.is_none();
+        let request = GetRequest {
+            wait: 0,
+            correlation_id,
+            ..outside_get("q")
+        };
+        let handle = rig.handle.clone();
+        assert!(rig.ask(handle.leases().get(request)).unwrap().is_empty());
+        rig.put("q", "m");
+        pass(&mut rig, 2 * STEPS, &mut |_| {});
+        assert_eq!(rig.alarm("no-progress").is_some(), is_consumer);
+    }
 }
 
 #[test]
