@@ -233,6 +233,8 @@ impl Messages<'_> {
     /// - `message-in-use` if the original must be changed but is in flight.
     /// - `message-in-use` if the original must be changed but is a handler's request. The handler
     ///   would ignore a reply to the copy.
+    /// - `duplicate-key` if the original must be changed, but its key is in use and it is not
+    ///   marked as resent.
     /// - `queue-full` if the copy would push a message out of a `drop-head` queue.
     /// - The errors of [`crate::Handle::put`].
     pub async fn resend(
@@ -249,6 +251,7 @@ impl Messages<'_> {
         if remove || (action == OriginalAction::Mark && original.dead_letter.is_some()) {
             self.check_not_awaited(queue, original, &copy)?;
             let taken = self.claim_original(&mut held, queue, id)?;
+            self.check_key_is_own(&taken, &copy)?;
             if remove {
                 mark_deletion = deletion_if_marked(&*self.shared.store, id)?;
             }
@@ -317,6 +320,29 @@ impl Messages<'_> {
             id = original.header.id
         );
         Err(ApiError::new(Code::MessageInUse, text))
+    }
+
+    /// Fails if `copy` would count as a repeat although `original` was never marked as resent.
+    /// Removing or marking the original could then lose the message.
+    fn check_key_is_own(self, original: &Message, copy: &PutRequest) -> Result<(), ApiError> {
+        let queue = self.shared.localized(&copy.queue);
+        let is_marked = original.dead_letter.as_ref().is_some_and(|it| it.resent);
+        let Some(key) = copy.options.idempotency_key.as_deref() else {
+            return Ok(());
+        };
+        if is_marked
+            || self.shared.queue_state(&queue).is_none()
+            || (self.shared.store.key(&queue, key, self.shared.now())?).is_none()
+        {
+            return Ok(());
+        }
+        let text = format!(
+            "message {id} was left unchanged, because the idempotency key was already used on \
+             queue \"{queue}\", but the message is not marked as resent. If you know that its copy \
+             arrived, remove the message. Otherwise resend it with a new key",
+            id = original.header.id
+        );
+        Err(ApiError::new(Code::DuplicateKey, text))
     }
 
     /// Fails if putting `copy` would make a full `drop-head` queue discard its oldest message.

@@ -33,16 +33,27 @@ async fn a_put_cannot_take_the_key_of_a_resend() {
 async fn a_resend_without_the_right_to_operate_cannot_take_an_operators_key() {
     let (host, admin, sender, id) = with_a_message().await;
     let keep = format!("/v1/queues/a/messages/{id}/resend");
-    let remove = format!("{keep}?remove=true");
     for (token, path, status) in [
         (&sender, &keep, 201),
         (&sender, &keep, 200),
         (&admin, &keep, 201),
-        (&admin, &remove, 200),
+        (&admin, &keep, 200),
     ] {
         let edit = json!({"to": "b", "idempotency-key": "k"});
         host.json(token, "POST", path, edit).await.is(status);
     }
+}
+
+#[tokio::test]
+async fn a_used_key_does_not_remove_a_message_that_is_not_marked_as_resent() {
+    let (host, admin, _, id) = with_a_message().await;
+    let keep = format!("/v1/queues/a/messages/{id}/resend");
+    let edit = || json!({"to": "b", "idempotency-key": "k"});
+    host.json(&admin, "POST", &keep, edit()).await.is(201);
+    let remove = format!("{keep}?remove=true");
+    host.json(&admin, "POST", &remove, edit()).await.is(409);
+    let page = host.call(&admin, "GET", "/v1/queues/a/messages").await;
+    assert_eq!(page.json()["messages"][0]["id"], id);
 }
 
 #[tokio::test]
