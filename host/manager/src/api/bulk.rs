@@ -1,6 +1,7 @@
 //! Operations on all messages of a queue. They run as a series of small units of work, so that
 //! other clients can use the store in between.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -63,10 +64,14 @@ impl Handle {
 
     /// Applies to each message in `page` its [`Disposition`], such as a move or a removal, and
     /// commits the changes. Messages in flight are skipped. Returns the number of messages changed.
+    ///
+    /// If a dead letter cannot be moved, its source queue and group are added to `busy_groups`.
+    /// Later dead letters of those groups are not moved. Pass the same set for every page.
     pub(super) async fn settle_page<'a>(
         &self,
         queue: &QueueName,
         page: impl Iterator<Item = (&'a Browsed, Disposition)>,
+        busy_groups: &mut BTreeSet<(QueueName, String)>,
     ) -> Result<u64, ApiError> {
         let mut unit = BulkUnit::new(self, queue);
         let mut done = 0;
@@ -76,12 +81,20 @@ impl Handle {
         page.sort_by_key(|(browsed, _)| browsed.message.header.id.sequence);
         for (browsed, mut disposition) in page {
             let id = browsed.message.header.id;
+            let is_move = matches!(disposition, Disposition::Move { .. });
+            let record = browsed.message.dead_letter.as_deref().filter(|_| is_move);
+            let source = record.map(|it| it.queue.clone());
+            let group = source.zip(browsed.message.header.group.clone());
+            // The group counts as busy until this message has been added to the unit.
+            if let Some(group) = &group
+                && !busy_groups.insert(group.clone())
+            {
+                continue;
+            }
             let in_flight = is_in_flight(browsed.state);
             let store = &self.shared.store;
             if !in_flight && let Some(message) = store.take_any(unit.held.owner, queue, id)? {
-                if matches!(disposition, Disposition::Move { .. })
-                    && marks(&message) != marks(&browsed.message)
-                {
+                if is_move && marks(&message) != marks(&browsed.message) {
                     // It expired or was resent after the redrive chose it.
                     store.release(unit.held.owner, &[(queue.clone(), id.sequence)]);
                     continue;
@@ -92,6 +105,9 @@ impl Handle {
                 }
                 unit.settle(message, disposition);
                 unit.route_last()?;
+                if let Some(group) = &group {
+                    busy_groups.remove(group);
+                }
             }
             if unit.put_bytes >= BATCH_BYTES {
                 let full = std::mem::replace(&mut unit, BulkUnit::new(self, queue));
@@ -322,7 +338,8 @@ impl Clear<'_> {
                     && !meanwhile.covers(message.dead_letter.as_deref())
             });
             let removals = page.messages.iter().map(|it| (it, Disposition::Remove));
-            self.removed += self.handle.settle_page(self.queue, removals).await?;
+            let busy = &mut BTreeSet::new();
+            self.removed += self.handle.settle_page(self.queue, removals, busy).await?;
             cursor = page.next;
             if cursor.is_none() {
                 break;

@@ -1,5 +1,7 @@
 //! Reports the last error of a message that is waiting for a retry, and ends retry delays early.
 
+use std::collections::BTreeSet;
+
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Wait};
@@ -49,7 +51,8 @@ impl Messages<'_> {
             let waiting = page.messages.iter().filter(is_retry);
             let ready =
                 Vec::from_iter(waiting.map(|it| (it, Disposition::Requeue(it.message.attempts))));
-            *retried += self.handle.settle_page(queue, ready.into_iter()).await?;
+            let (ready, busy) = (ready.into_iter(), &mut BTreeSet::new());
+            *retried += self.handle.settle_page(queue, ready, busy).await?;
             cursor = page.next;
             if cursor.is_none() {
                 break;

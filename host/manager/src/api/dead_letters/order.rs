@@ -41,7 +41,7 @@ impl OriginalPut {
         }
     }
 
-    fn is_after(self, other: Self) -> bool {
+    pub(super) fn is_after(self, other: Self) -> bool {
         if self.id.origin == other.id.origin {
             (self.time, self.id.sequence) > (other.time, other.id.sequence)
         } else {

@@ -1,4 +1,4 @@
-//! Finds the message groups whose order is in doubt because of a resent copy.
+//! Finds the message groups whose order is in doubt because of a resent copy or an import.
 //!
 //! A redriven message keeps its id, but a resent copy has a new id, so the copy is delivered last.
 //! The copy's property `oncue-resent-from` is only a hint. Any producer can set it, and its id
@@ -11,10 +11,12 @@ use oncue_core::message::{Header, MessageId, Sequence};
 use oncue_core::names::QueueName;
 
 use super::DeadLetterFilter;
+use super::order::OriginalPut;
 use super::selection::{MessageGroup, Selection, group_of};
 use super::skips::{SkipReason, has_place_in_group};
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
+use crate::api::import::IMPORTED_FROM;
 use crate::contract::error::ApiError;
 use crate::queues::redriven::RESENT_FROM;
 
@@ -34,6 +36,7 @@ struct Member {
     position: Sequence,
     /// Whether the original's id is from another store, so that `position` cannot be compared.
     is_foreign: bool,
+    put: OriginalPut,
 }
 
 /// The dead letters of one message group.
@@ -42,6 +45,7 @@ struct Group {
     /// Sorted by sequence number once the scan has ended.
     members: Vec<Member>,
     has_copy: bool,
+    has_import: bool,
     /// Whether members were omitted because of [`MAX_MEMBERS`].
     is_truncated: bool,
 }
@@ -50,21 +54,27 @@ impl Group {
     fn add(&mut self, header: &Header, has_room: bool) {
         let (sequence, original) = (header.id.sequence, original_of(header));
         self.has_copy |= original.is_some();
+        self.has_import |= header.properties.iter().any(|it| it.0 == IMPORTED_FROM);
         self.is_truncated |= !has_room;
         if has_room {
             self.members.push(Member {
                 sequence,
                 position: original.map_or(sequence, |id| id.sequence.min(sequence)),
                 is_foreign: original.is_some_and(|id| id.origin != header.id.origin),
+                put: OriginalPut::of(header),
             });
         }
     }
 
-    /// Returns whether a resent copy may belong before a dead letter with a lower id.
+    /// Returns whether a resent or imported dead letter may belong before one with a lower id.
     fn is_uncertain(&self) -> bool {
         let mut pairs = self.members.iter().zip(self.members.iter().skip(1));
         (self.has_copy && self.is_truncated)
-            || pairs.any(|(first, next)| next.is_foreign || next.position < first.position)
+            || pairs.any(|(first, next)| {
+                next.is_foreign
+                    || next.position < first.position
+                    || (self.has_import && first.put.is_after(next.put))
+            })
     }
 
     /// Returns the first dead letter that may belong after `copy`, but would be delivered before
@@ -80,8 +90,8 @@ impl Group {
 }
 
 impl DeadLetters<'_> {
-    /// Finds the groups in `selection` that a resent copy affects. Maps each to the sequence number
-    /// from which its dead letters must be skipped, and to the reason.
+    /// Finds the groups in `selection` that a resent copy or an import affects. Maps each to the
+    /// sequence number from which its dead letters must be skipped, and to the reason.
     pub(super) async fn skips_for_copies(
         self,
         queue: &QueueName,

@@ -1,7 +1,7 @@
 //! The two passes that redrives and discards share. The first selects the oldest matching dead
 //! letters, and the second moves or removes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::message::{DeadLetter, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
@@ -118,6 +118,7 @@ impl DeadLetters<'_> {
         } = selection;
         answer.started = self.shared.to_wall(began);
         let ids = Vec::from_iter(oldest.into_values().map(|(id, ..)| id));
+        let mut busy = BTreeSet::<MessageGroup>::new();
         for (index, ids) in ids.chunks(BULK_PAGE).enumerate() {
             let settle = async {
                 if index > 0 {
@@ -135,7 +136,7 @@ impl DeadLetters<'_> {
                     let decision = (!has_changed).then(|| decide(&browsed.message, record));
                     Some((browsed, decision??))
                 });
-                let done = self.handle.settle_page(queue, settles).await?;
+                let done = self.handle.settle_page(queue, settles, &mut busy).await?;
                 Ok::<_, ApiError>((done, page.len() as u64 - done))
             };
             let settled = settle.await;

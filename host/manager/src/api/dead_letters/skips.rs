@@ -79,8 +79,8 @@ impl SkipReason {
     pub fn explanation(self) -> &'static str {
         match self {
             Self::InFlight => {
-                "the dead letter was busy. A client or task was using it, or it changed during the \
-                 redrive. Repeat the redrive later"
+                "the dead letter was busy. A client or task was using it or an older dead letter \
+                 of its group, or it changed during the redrive. Repeat the redrive later"
             }
             Self::QueueMissing => {
                 "the original queue does not exist or has no channel; define the queue or its \
@@ -124,9 +124,9 @@ impl SkipReason {
             }
             Self::UncertainOrder => {
                 "the order of the message's group is uncertain, because its dead letters include a \
-                 resent copy that may belong before another of them. Redrive them by id, one at a \
-                 time and in the right order. Wait until each has been handled before you redrive \
-                 the next"
+                 resent copy or an imported message that may belong before another of them. \
+                 Redrive them by id, one at a time and in the right order. Wait until each has \
+                 been handled before you redrive the next"
             }
             Self::ForbiddenKey => {
                 "your token may not redrive this message. One of its routing keys names a queue \

@@ -8,6 +8,7 @@ use super::{A, B, Net, to};
 use crate::channels::DEAD;
 use crate::outages::reject;
 use crate::rig::Rig;
+use crate::trigger_types::outside_get;
 use crate::values::name;
 
 /// Has the handler of `queue` reject two members of a group and a message without a group.
@@ -140,4 +141,47 @@ fn an_imported_group_without_a_later_member_is_redriven_even_in_parts() {
         let result = rig.ask(handle.dead_letters().redrive(&dead, &filter));
         assert_eq!(result.unwrap().done, 1);
     }
+}
+
+#[test]
+fn an_imported_group_is_skipped_if_a_later_member_has_failed() {
+    for (delay, max) in [(0, 1), (10, 1), (10, 10)] {
+        let mut rig = imported_behind("g", delay);
+        rig.trigger("q", true);
+        rig.run(|_| reject());
+        let (handle, dead) = (rig.handle.clone(), name(DEAD));
+        let filter = DeadLetterFilter {
+            max,
+            ..DeadLetterFilter::default()
+        };
+        let result = rig.ask(handle.dead_letters().redrive(&dead, &filter));
+        let skips = Vec::from_iter(result.unwrap().skips_by_reason());
+        let count = if max == 1 { 1 } else { 3 };
+        assert_eq!(skips, [(SkipReason::UncertainOrder, count)]);
+    }
+}
+
+#[test]
+fn a_leased_dead_letter_holds_back_its_group_on_every_page() {
+    let mut rig = Rig::new();
+    rig.plugin("p", &[], &[("q", &[])]);
+    for _ in 0..260 {
+        let options = PutOptions {
+            group: Some("g".to_owned()),
+            ..PutOptions::default()
+        };
+        rig.put_with("q", "m", options);
+        rig.run(|_| reject());
+    }
+    let (handle, dead) = (rig.handle.clone(), name(DEAD));
+    let leased = rig.ask(handle.leases().get(outside_get(DEAD))).unwrap();
+    assert_eq!(leased.len(), 1);
+    let filter = DeadLetterFilter {
+        max: 260,
+        ..DeadLetterFilter::default()
+    };
+    let result = rig.ask(handle.dead_letters().redrive(&dead, &filter));
+    let result = result.unwrap();
+    let skips = Vec::from_iter(result.skips_by_reason());
+    assert_eq!((result.done, skips), (0, vec![(SkipReason::InFlight, 260)]));
 }
