@@ -1,12 +1,14 @@
 //! The result of replaying a recording.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::sql::{SqlAction, SqlError};
+use oncue_core::time::Millis;
 
 use super::port::PortError;
 use super::recording::{Answer, BodyEnd, Call};
@@ -47,7 +49,31 @@ pub struct Replayed {
     pub refused_puts: Vec<RefusedPut>,
     /// The first get that asked to wait for a message and received a recorded empty result.
     pub empty_wait: Option<Call>,
+    /// The unrecorded arguments of each get, request, browse and state call, by the index of the
+    /// recorded call whose result it used.
+    pub arguments: BTreeMap<usize, Arguments>,
     pub cost: TaskCost,
+}
+
+/// The arguments of a call that can change its result but are not part of its [`Call`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Arguments {
+    /// The time to wait for a message or a reply, or 0 if the call does not wait.
+    pub wait: Millis,
+    /// A hash of the other arguments, because the handler controls their length. Hashes are
+    /// comparable only within one process.
+    pub selection: u64,
+}
+
+impl Arguments {
+    /// Creates the arguments of a call. `selection` holds those that choose the data to return.
+    #[must_use]
+    pub fn new(wait: Millis, selection: impl Hash) -> Self {
+        let mut hasher = DefaultHasher::new();
+        selection.hash(&mut hasher);
+        let selection = hasher.finish();
+        Self { wait, selection }
+    }
 }
 
 /// A put or publish that received a recorded refusal during a replay.

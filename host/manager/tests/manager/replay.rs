@@ -116,6 +116,24 @@ fn a_trigger_style_task_is_told_the_same_again_over_all_its_units() {
 }
 
 #[test]
+fn a_replay_reports_the_arguments_that_are_not_recorded() {
+    let recording = recorded(&["a", "b", "c"], tells_all);
+    let old = replayed(&recording, tells_all).arguments;
+    assert_eq!(old, replayed(&recording, tells_all).arguments);
+    let new = replayed(&recording, |task| {
+        block_on(task.browse(&name("in"), None, 1)).expect("a page");
+        let options = GetOptions {
+            wait: Some(7),
+            ..GetOptions::default()
+        };
+        block_on(task.get(options)).expect("a message");
+        CallEnd::Ok
+    });
+    assert_ne!(new.arguments[&0].selection, old[&0].selection);
+    assert_eq!((old[&1].wait, new.arguments[&1].wait), (0, 7));
+}
+
+#[test]
 fn a_long_task_keeps_its_last_units_within_bounds_and_says_so() {
     let body = "x".repeat(30_000);
     let recording = recorded(&[body.as_str(); 50], |task| {

@@ -5,11 +5,13 @@
 //! All output is therefore reported as unchecked. If the original run shows that such an assumption
 //! may decide the outcome, the success is inconclusive.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::recording::{Answer, Call, Entry};
-use oncue_manager::contract::replay::{RefusedPut, Replayed, is_error, is_refusal_by_queue};
+use oncue_manager::contract::replay::{
+    Arguments, RefusedPut, Replayed, is_error, is_refusal_by_queue,
+};
 
 use super::sizes::Sizes;
 
@@ -18,6 +20,8 @@ pub(super) struct Evidence<'a> {
     recorded: &'a [Entry],
     /// The indexes into `recorded` that the replay used, with `None` for unrecorded calls.
     order: Vec<Option<usize>>,
+    /// The unrecorded arguments that have not been compared with those of the version that failed.
+    arguments: BTreeMap<usize, Arguments>,
     pub(super) sizes: Sizes,
     pub(super) refused_puts: Vec<RefusedPut>,
     pub(super) empty_wait: Option<Call>,
@@ -31,6 +35,7 @@ impl<'a> Evidence<'a> {
         Self {
             recorded,
             order,
+            arguments: replayed.arguments.clone(),
             sizes: replayed.largest_puts.clone(),
             refused_puts: replayed.refused_puts.clone(),
             empty_wait: replayed.empty_wait.clone(),
@@ -120,9 +125,46 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// Returns a description of all the output that the replay assumed to be accepted.
+    /// Checks that the recorded results also apply to this version's unrecorded arguments. `old`
+    /// has the arguments of the version that failed. Calls that `old` lacks remain unchecked.
+    ///
+    /// # Errors
+    /// Returns a note for the report.
+    pub(super) fn check_arguments(
+        &mut self,
+        old: &BTreeMap<usize, Arguments>,
+    ) -> Result<(), String> {
+        for (index, Entry { call, answer }) in self.recorded.iter().enumerate() {
+            let (Some(before), Some(after)) = (old.get(&index), self.arguments.get(&index)) else {
+                continue;
+            };
+            // A shorter wait may miss a message, and a longer wait may find one.
+            let wait_matters = match answer {
+                Answer::Message(_) | Answer::Stop => after.wait < before.wait,
+                _ => after.wait > before.wait,
+            };
+            if wait_matters || after.selection != before.selection {
+                return Err(format!(
+                    "this version changes {what} in recorded call {number} ({call}), so a host may \
+                     return another result for that call",
+                    what = unrecorded_arguments(call).unwrap_or("the arguments"),
+                    number = index + 1
+                ));
+            }
+            self.arguments.remove(&index);
+        }
+        Ok(())
+    }
+
+    /// Returns a description of all the output that the replay assumed to be accepted, and of the
+    /// arguments that it assumed to be unchanged.
     pub(super) fn unchecked(&self) -> Vec<String> {
-        let kinds: BTreeSet<_> = self.used().filter_map(|it| payload(&it.call)).collect();
+        let mut kinds: BTreeSet<_> = self.used().filter_map(|it| payload(&it.call)).collect();
+        let uncompared = self
+            .arguments
+            .keys()
+            .filter_map(|at| self.recorded.get(*at));
+        kinds.extend(uncompared.filter_map(|it| unrecorded_arguments(&it.call)));
         let sizes = self.sizes.iter();
         sizes
             .map(|(queue, size)| format!("messages of up to {size} bytes to \"{queue}\""))
@@ -149,7 +191,7 @@ impl<'a> Evidence<'a> {
 /// Every call is listed, so that a new kind of call must be classified here.
 fn payload(call: &Call) -> Option<&'static str> {
     match call {
-        Call::Http { .. } => Some("the headers and bodies of HTTP requests"),
+        Call::Http { .. } => Some("the headers, bodies and timeouts of HTTP requests"),
         Call::Sql { .. } => Some("the parameters and the commit of SQL statements"),
         Call::Request { .. } => Some("the messages of request/reply calls"),
         // Puts and publishes are reported by destination, and the other calls send no data.
@@ -160,6 +202,24 @@ fn payload(call: &Call) -> Option<&'static str> {
         | Call::Depth { .. }
         | Call::State { .. }
         | Call::StateKeys { .. }
+        | Call::Commit
+        | Call::Backout => None,
+    }
+}
+
+/// Describes the [`Arguments`] of `call`. Unlike a [`payload`], they can be compared between
+/// versions.
+fn unrecorded_arguments(call: &Call) -> Option<&'static str> {
+    match call {
+        Call::Get { .. } => Some("the wait or selector of a get"),
+        Call::Request { .. } => Some("the wait of a request"),
+        Call::Browse { .. } => Some("the page size or cursor of a browse"),
+        Call::State { .. } | Call::StateKeys { .. } => Some("the bucket of a state read"),
+        Call::Http { .. }
+        | Call::Sql { .. }
+        | Call::Put { .. }
+        | Call::Publish { .. }
+        | Call::Depth { .. }
         | Call::Commit
         | Call::Backout => None,
     }
@@ -176,6 +236,7 @@ mod tests {
         Evidence {
             recorded,
             order: order.to_vec(),
+            arguments: BTreeMap::new(),
             sizes: Sizes::new(),
             refused_puts: Vec::new(),
             empty_wait: None,
@@ -221,6 +282,28 @@ mod tests {
         assert!(doubt(&get).is_none());
         get.empty_wait = Some(recorded[0].call.clone());
         assert!(matches!(doubt(&get), Some(Doubt::Assumed(_))));
+    }
+
+    #[test]
+    fn arguments_that_can_change_a_result_do_not_confirm_a_fix() {
+        let only = |wait, selection| BTreeMap::from([(0, Arguments { wait, selection })]);
+        for (answer, wait, selection, is_evidence) in [
+            (Answer::Stop, 5, 0, true),
+            (Answer::Stop, 9, 0, true),
+            (Answer::Stop, 1, 0, false),
+            (Answer::Stop, 5, 1, false),
+            (Answer::Empty, 1, 0, true),
+            (Answer::Empty, 9, 0, false),
+        ] {
+            let (queue, select) = (QueueName::replies(), None);
+            let call = Call::Get { queue, select };
+            let recorded = [Entry { call, answer }];
+            let mut get = evidence(&recorded, &[Some(0)]);
+            get.arguments = only(wait, selection);
+            assert_eq!(get.unchecked(), ["the wait or selector of a get"]);
+            assert_eq!(get.check_arguments(&only(5, 0)).is_ok(), is_evidence);
+            assert_eq!(get.unchecked().is_empty(), is_evidence);
+        }
     }
 
     #[test]

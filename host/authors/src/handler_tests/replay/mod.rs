@@ -115,10 +115,10 @@ pub fn run(
             format!("\"{file}\" cannot replay this recording: {reason}"),
         )
     })?;
-    let evidence = Evidence::new(&recorded.calls, &replayed);
+    let mut evidence = Evidence::new(&recorded.calls, &replayed);
     let mut report = Report::new(recorded, plugin, replayed, is_changed);
     if report.verdict == Verdict::Cured {
-        match confirm_fix(screen, &bench, recorded, &tried, &evidence, on_host) {
+        match confirm_fix(screen, &bench, recorded, &tried, &mut evidence, on_host) {
             Ok(note) => report.confirm(note, evidence.unchecked()),
             Err(doubt) => report.doubt_fix(doubt),
         }
@@ -176,7 +176,7 @@ fn confirm_fix(
     bench: &Bench,
     recorded: &Recording,
     tried: &Recording,
-    evidence: &Evidence<'_>,
+    evidence: &mut Evidence<'_>,
     on_host: &[PathBuf],
 ) -> Result<Option<String>, String> {
     let is_same_code = tried.component.digest == recorded.component.digest;
@@ -193,7 +193,7 @@ fn confirm_fix(
         matches!(end, Ok(ReplayEnd::Ended { outcome, .. }) if outcome == expected)
     };
     let old_sizes = failed
-        .map(|failed| baseline::check_reproduced(recorded, replay(failed, recorded.clone())))
+        .map(|failed| compare_with_failed(failed, recorded, evidence))
         .transpose()?;
     let no_sizes = sizes::Sizes::new();
     let accepted = old_sizes.as_ref().unwrap_or(&no_sizes);
@@ -233,6 +233,20 @@ fn confirm_fix(
     Ok(Some(format!(
         "this version also succeeds with {count} other random seeds"
     )))
+}
+
+/// Replays the version that failed, and checks that it fails again and passes equivalent arguments.
+/// Returns the sizes of its puts.
+fn compare_with_failed(
+    failed: &Bench,
+    recorded: &Recording,
+    evidence: &mut Evidence<'_>,
+) -> Result<sizes::Sizes, String> {
+    let again = replay(failed, recorded.clone());
+    let arguments = again.as_ref().ok().map(|it| it.arguments.clone());
+    let old_sizes = baseline::check_reproduced(recorded, again)?;
+    evidence.check_arguments(&arguments.unwrap_or_default())?;
+    Ok(old_sizes)
 }
 
 /// Returns whether `tried` has the recorded code and attributes, apart from resource limits.

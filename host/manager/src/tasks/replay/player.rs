@@ -18,7 +18,7 @@ use super::missed_errors::CallKinds;
 use crate::contract::port::PutRequest;
 use crate::contract::recording::{Answer, Call, GuestClock, Recording};
 use crate::contract::replay::{
-    AlteredInput, Difference, RefusedPut, ReplayEnd, Replayed, is_refusal_by_queue,
+    AlteredInput, Arguments, Difference, RefusedPut, ReplayEnd, Replayed, is_refusal_by_queue,
 };
 use crate::contract::routing::Publish;
 use crate::contract::task::TaskCost;
@@ -52,6 +52,7 @@ pub(super) struct Player {
     used: Vec<bool>,
     first_unused: usize,
     order: Vec<Option<usize>>,
+    arguments: BTreeMap<usize, Arguments>,
     kinds: CallKinds,
     clocks: [ClockPosition; 3],
     more_random: fastrand::Rng,
@@ -82,6 +83,7 @@ impl Player {
             recording,
             first_unused: 0,
             order: Vec::new(),
+            arguments: BTreeMap::new(),
             kinds: CallKinds::default(),
             drawn: 0,
             has_skipped_wait: false,
@@ -111,6 +113,7 @@ impl Player {
                 largest_puts: std::mem::take(&mut self.largest_puts),
                 refused_puts: std::mem::take(&mut self.refused_puts),
                 empty_wait: self.empty_wait.take(),
+                arguments: std::mem::take(&mut self.arguments),
                 cost,
             });
         }
@@ -121,6 +124,13 @@ impl Player {
     pub(super) fn find(&self, call: &Call) -> Option<usize> {
         (self.first_unused..self.used.len())
             .find(|at| !self.used[*at] && self.recording.calls[*at].call == *call)
+    }
+
+    /// Stores the unrecorded arguments of `call`. Call this before taking the call's result.
+    pub(super) fn note_arguments(&mut self, call: &Call, arguments: Arguments) {
+        if let Some(index) = self.find(call) {
+            self.arguments.insert(index, arguments);
+        }
     }
 
     /// Returns the recorded result of a call, and marks it as used.

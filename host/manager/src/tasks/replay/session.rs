@@ -25,7 +25,7 @@ use super::transactions::Transactions;
 use crate::contract::idempotency::scope_to_content;
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, RecordedMessage, Recording};
-use crate::contract::replay::{AbortRules, ReplayEnd, Replayed, is_refusal_by_queue};
+use crate::contract::replay::{AbortRules, Arguments, ReplayEnd, Replayed, is_refusal_by_queue};
 use crate::contract::routing::Publish;
 use crate::contract::state_value::{Expiry, encode};
 use crate::contract::task::{CallReport, Delivered, TaskCost};
@@ -173,6 +173,10 @@ impl Mode for ReplaySession {
         let is_next = matches!(call, Call::Get { select: None, .. }) && queue == own;
         let waits = options.wait.unwrap_or(0) > 0;
         self.player.lock().has_skipped_wait |= waits;
+        // `Call::Get` has only one selector, and does not show which kind it is.
+        let selectors = (options.id.is_some(), options.correlation_id.as_deref());
+        let arguments = Arguments::new(options.wait.unwrap_or(0), selectors);
+        self.player.lock().note_arguments(&call, arguments);
         let access = self.task.may_get(queue).map(drop);
         match self.replayed(&call, access).await? {
             Some(Answer::Message(RecordedMessage(message))) => {
@@ -195,12 +199,14 @@ impl Mode for ReplaySession {
     async fn browse(
         &self,
         queue: &QueueName,
-        _: Option<String>,
-        _: u32,
+        cursor: Option<String>,
+        limit: u32,
     ) -> Result<Page, PortError> {
         let call = Call::Browse {
             queue: queue.clone(),
         };
+        let arguments = Arguments::new(0, (cursor, limit));
+        self.player.lock().note_arguments(&call, arguments);
         let access = self.task.may_browse(queue).map(drop);
         let Some(Answer::Page { messages, next }) = self.replayed(&call, access).await? else {
             return Err(self.unanswered(&call));
@@ -235,6 +241,8 @@ impl Mode for ReplaySession {
         self.player.lock().has_skipped_wait |= wait > 0;
         let queue = request.queue;
         let (access, call) = (self.task.may_put(&queue).map(drop), Call::Request { queue });
+        let arguments = Arguments::new(wait, ());
+        self.player.lock().note_arguments(&call, arguments);
         match self.replayed(&call, access).await? {
             Some(Answer::Message(reply)) => Ok(reply.0),
             _ => Err(self.unanswered(&call)),
@@ -334,6 +342,7 @@ impl Mode for ReplaySession {
             if let (None, Some(known)) = (player.find(&call), player.state.get(&stored)) {
                 return Ok(known.clone());
             }
+            player.note_arguments(&call, Arguments::new(0, bucket));
             let Some(Answer::Value(value)) = player.take(&call) else {
                 drop(player);
                 return Err(self.unanswered(&call));
@@ -347,6 +356,8 @@ impl Mode for ReplaySession {
     fn state_keys(&self, bucket: &str, cursor: Option<&str>) -> Result<KeyPage, PortError> {
         let after = cursor.map(str::to_owned);
         let call = Call::StateKeys { after };
+        let arguments = Arguments::new(0, bucket);
+        self.player.lock().note_arguments(&call, arguments);
         self.task
             .list_state(bucket, cursor, |_| match self.recorded_answer(&call) {
                 Some(Answer::Keys(keys)) => Ok(keys),
