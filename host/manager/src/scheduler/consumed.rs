@@ -92,10 +92,15 @@ impl ConsumedQueues {
         if (is_used_in_this_run(entry) || has_polling_consumer(state))
             && !self.known.contains(&entry.name)
             && (!entry.name.is_reserved() || entry.name.is_dead_letter())
-            && !state.declaration().is_some_and(is_disposable)
         {
-            self.known.insert(entry.name.clone());
-            self.unsaved.insert(entry.name.clone());
+            let disposable = state.declaration().filter(|it| is_disposable(it));
+            if disposable.is_none() {
+                self.unsaved.insert(entry.name.clone());
+            }
+            // A non-durable queue needs no stored mark, but may be a work queue until the restart.
+            if disposable.is_none_or(|it| !it.auto_delete && it.arguments.expires.is_none()) {
+                self.known.insert(entry.name.clone());
+            }
         }
     }
 

@@ -98,6 +98,23 @@ fn a_queue_with_an_alarm_is_not_called_a_normal_retry_queue() {
 }
 
 #[test]
+fn a_non_durable_queue_that_was_polled_raises_an_alarm_unless_it_is_auto_delete() {
+    for auto_delete in [false, true] {
+        let arguments = [("x-max-length", Integer(3))];
+        let declaration = Declaration::new(false, false, auto_delete, arguments).unwrap();
+        let mut rig = with_queue(declaration, &Connection::default());
+        let mut receiver = open(&mut rig);
+        let got = receiver.get(&name("q"), true).unwrap();
+        assert!(got.is_none());
+        for _ in 0..60 {
+            put(&mut rig, false);
+            rig.advance(10_000);
+        }
+        assert_eq!(rig.alarm("no-progress").is_some(), !auto_delete);
+    }
+}
+
+#[test]
 fn routine_drops_are_not_logged() {
     for (is_durable, auto_delete, is_persistent) in [
         (false, false, true),
