@@ -199,11 +199,11 @@ mod tests {
                 json!({"id": 7, "committed": committed, "failed": failed, "messages": messages});
             other_failures(&task, &["b".to_owned()])
         };
-        let text = note("trapped", 2).unwrap();
+        let text = note("trapped", 2).expect("a note");
         assert!(text.contains("not replayed, including on a;"), "{text}");
         assert!(text.ends_with("oncue replay 7 --message MESSAGE"), "{text}");
         assert_eq!(note("committed", 1), None);
-        assert!(note("committed", 2).unwrap().contains("may have"));
+        assert!(note("committed", 2).expect("a note").contains("may have"));
     }
 
     #[test]

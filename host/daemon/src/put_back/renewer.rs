@@ -4,7 +4,7 @@
 //! copy with `rsync` or `cp` would skip the marker or overwrite it in place, which leaves no trace.
 
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fs, io};
@@ -17,14 +17,14 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 /// A thread that replaces the marker after the store has changed, and once more at shutdown.
 pub(crate) struct Renewer {
-    stop: Sender<()>,
+    stop: SyncSender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Renewer {
     /// Starts the thread for the data directory `data`. Call [`super::record`] first.
     pub(crate) fn start(data: &Path) -> io::Result<Self> {
-        let (stop, stopped) = mpsc::channel();
+        let (stop, stopped) = mpsc::sync_channel(0);
         let mut marker = Marker::new(data);
         let builder = thread::Builder::new().name("oncue-marker".to_owned());
         let thread = builder.spawn(move || {
