@@ -33,6 +33,23 @@ pub enum SkipReason {
     Hidden,
 }
 
+// The explanations for the skips that protect the order of a message group.
+const REORDERS_GROUP: &str = "\
+    a redrive could reorder the message's group. The message would arrive behind \
+    later messages of the group, because it cannot regain its position in a remote or \
+    moving queue, or after it was imported or moved. To redrive anyway, select the \
+    messages by id";
+const AWAITS_RESENT_COPY: &str = "\
+    the original queue has a resent copy that may belong before this message in its \
+    group. If it does, repeat the redrive when the copy has been handled. Waiting \
+    messages of the group will then go first, even later ones. Otherwise, or to keep \
+    the message ahead of those and of the copy, redrive it by id now";
+const UNCERTAIN_ORDER: &str = "\
+    the order of the message's group is uncertain, because its dead letters include a \
+    resent copy or an imported message that may belong before another of them. \
+    Redrive them by id, one at a time and in the right order. Wait until each has \
+    been handled before you redrive the next";
+
 impl SkipReason {
     pub const ALL: [Self; 15] = [
         Self::InFlight,
@@ -110,24 +127,9 @@ impl SkipReason {
                  another queue manager. If a duplicate request is safe, use \"oncue message \
                  resend\""
             }
-            Self::ReordersGroup => {
-                "a redrive could reorder the message's group. The message would arrive behind \
-                 later messages of the group, because it cannot regain its position in a remote or \
-                 moving queue, or after it was imported or moved. To redrive anyway, select the \
-                 messages by id"
-            }
-            Self::AwaitsResentCopy => {
-                "the original queue has a resent copy that may belong before this message in its \
-                 group. If it does, repeat the redrive when the copy has been handled. Waiting \
-                 messages of the group will then go first, even later ones. Otherwise, or to keep \
-                 the message ahead of those and of the copy, redrive it by id now"
-            }
-            Self::UncertainOrder => {
-                "the order of the message's group is uncertain, because its dead letters include a \
-                 resent copy or an imported message that may belong before another of them. \
-                 Redrive them by id, one at a time and in the right order. Wait until each has \
-                 been handled before you redrive the next"
-            }
+            Self::ReordersGroup => REORDERS_GROUP,
+            Self::AwaitsResentCopy => AWAITS_RESENT_COPY,
+            Self::UncertainOrder => UNCERTAIN_ORDER,
             Self::ForbiddenKey => {
                 "your token may not redrive this message. One of its routing keys names a queue \
                  that your token may not put to, and dead-lettering could send the message there. \
