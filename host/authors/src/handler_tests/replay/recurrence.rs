@@ -15,7 +15,7 @@ pub(super) enum Doubt {
     /// The recorded error belongs to another message, so the call's result is unknown.
     Unrecorded(String),
     /// The recorded error applies only if the handler still sends the data that caused it, or
-    /// waits no longer than before.
+    /// does not wait longer than the version that failed.
     Assumed(String),
 }
 
