@@ -81,8 +81,8 @@ api_types! {
         /// The number of messages that were not moved because they would overtake an older message
         /// of their group. They are included in `stayed`. Absent if zero.
         ///
-        /// The older message is on another dead-letter or backout queue. Redrive that queue first,
-        /// then repeat this request.
+        /// The older message is on another dead-letter or backout queue, was skipped, or has failed
+        /// again. Redrive or discard it first, then repeat this request.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub held_back: Option<u64>,
         /// The time at which this request began moving dead letters back to their queues.

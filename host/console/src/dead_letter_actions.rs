@@ -120,7 +120,7 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
         0 => String::new(),
         count => format!(
             " {} stayed, because an older dead letter of the same message group is on another \
-             queue, and a group must stay in order. Redrive the older dead letter first, or run \
+             queue, was skipped, or has failed again. Redrive the older dead letter first, or run \
              \"oncue dlq redrive\", which covers all queues.",
             format::number(count)
         ),

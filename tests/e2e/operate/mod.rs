@@ -8,6 +8,7 @@ mod hints;
 mod json_output;
 mod logs;
 mod mqsc;
+mod random_order;
 mod resent_order;
 mod service_manager;
 mod top;

@@ -1,13 +1,29 @@
-//! The order of a message group after one of its dead letters was resent.
+//! The order of a message group after one of its messages was resent, imported or failed twice.
 
-use super::{done, with_queues};
+use super::{done, with_input, with_queues};
 use crate::host::{Host, oncue};
 
-fn fail_next(host: &Host) {
-    let got = host.post("/v1/queues/q/get", &[]).expect(200);
+/// Gets the next message of `queue`, and ends its lease with `verb`, which is `ack` or `nack`.
+pub(super) fn settle_next(host: &Host, queue: &str, verb: &str) {
+    let path = format!("/v1/queues/{queue}/get");
+    let got = host.post(&path, &[]).expect(200);
     let lease = got.header("oncue-lease").expect("a lease").to_owned();
-    host.post(&format!("/v1/leases/{lease}/nack"), &[])
+    host.post(&format!("/v1/leases/{lease}/{verb}"), &[])
         .expect(204);
+}
+
+fn fail_next(host: &Host) {
+    settle_next(host, "q", "nack");
+}
+
+/// Exports and removes a dead letter of `holder`, and imports it to `to`. Returns the import's
+/// stderr.
+pub(super) fn reimport(host: &Host, holder: &str, id: &str, to: &str) -> String {
+    let line = done(host, &["dlq", "export", id, "--queue", holder]);
+    done(host, &["message", "remove", holder, id, "--yes"]);
+    let (code, _, talk) = with_input(host, &["dlq", "import", "-", "--queue", to], &line);
+    assert_eq!(code, 0, "{talk}");
+    talk
 }
 
 /// Creates three dead letters of one group and returns their ids.
@@ -31,13 +47,14 @@ fn resend(host: &Host, id: &str, flags: &[&str]) -> String {
 fn a_redrive_waits_for_the_resent_copy_of_an_earlier_message() {
     for flags in [&["--remove"][..], &[][..]] {
         let (_home, host) = with_queues();
-        let [_, second, _] = dead_group(&host);
+        let [first, second, _] = dead_group(&host);
         resend(&host, &second, flags);
         let redrive = ["dlq", "redrive", "--from", "q"];
         let (code, _, talk) = oncue(&host, &redrive);
         assert!(code == 4 && talk.contains("resent copy"), "{code} {talk}");
         assert!(talk.contains("go first"), "{talk}");
-        assert_eq!(host.depth("q"), 2);
+        assert_eq!(host.depth("q"), 1);
+        done(&host, &["dlq", "redrive", &first]);
         for body in ["1", "2"] {
             assert_eq!(done(&host, &["get", "q"]).trim(), body);
         }
@@ -85,31 +102,68 @@ fn a_property_that_a_producer_set_does_not_reverse_a_group() {
 }
 
 #[test]
-fn a_failed_copy_is_redriven_if_it_is_in_order_or_alone() {
+fn a_failed_copy_is_redriven_if_it_has_the_lowest_id_of_its_group() {
     let (_home, host) = with_queues();
-    let [_, _, third] = dead_group(&host);
-    resend(&host, &third, &["--remove"]);
+    let id = done(&host, &["put", "q", "1", "--group", "g"]);
     fail_next(&host);
-    let redrive = ["dlq", "redrive", "--from", "q"];
-    done(&host, &redrive);
-    assert_eq!(host.bodies("q"), ["1", "2", "3"]);
-    for _ in 0..2 {
-        done(&host, &["get", "q"]);
-    }
+    resend(&host, id.trim(), &["--remove"]);
+    done(&host, &["put", "q", "2", "--group", "g"]);
     fail_next(&host);
-    done(&host, &redrive);
-    assert_eq!(host.bodies("q"), ["3"]);
+    fail_next(&host);
+    done(&host, &["dlq", "redrive", "--from", "q"]);
+    assert_eq!(host.bodies("q"), ["1", "2"]);
 }
 
 #[test]
-fn a_resend_warns_only_if_it_affects_the_order_of_its_group() {
+fn a_redrive_does_not_overtake_the_copy_of_a_copy() {
     let (_home, host) = with_queues();
-    let [first, second, third] = dead_group(&host);
-    let warnings = |id: &str| {
-        let talk = resend(&host, id, &["--remove"]);
-        ["other dead letters", "later messages"].map(|text| talk.contains(text))
-    };
-    assert_eq!(warnings(&first), [true, false]);
-    assert_eq!(warnings(&third), [true, false]);
-    assert_eq!(warnings(&second), [false, true]);
+    let [first, _, _] = dead_group(&host);
+    resend(&host, &first, &["--remove"]);
+    let copy = host.browse("q").remove(0);
+    fail_next(&host);
+    resend(&host, copy["id"].as_str().expect("an id"), &["--remove"]);
+    let (code, _, talk) = oncue(&host, &["dlq", "redrive", "--from", "q"]);
+    assert!(code == 4 && talk.contains("resent copy"), "{code} {talk}");
+    assert_eq!(host.bodies("q"), ["1"]);
+    fail_next(&host);
+    assert_uncertain(&host, &[]);
+}
+
+#[test]
+fn a_dead_letter_that_failed_again_holds_back_its_group() {
+    let (_home, host) = with_queues();
+    done(&host, &["queue", "alter", "q", "backout-queue=r"]);
+    dead_group(&host);
+    settle_next(&host, "r", "nack");
+    let (code, _, talk) = oncue(&host, &["dlq", "redrive", "--from", "q"]);
+    assert!(code == 4 && talk.contains("failed again"), "{code} {talk}");
+    assert_eq!(host.depth("q"), 0);
+    done(&host, &["dlq", "redrive", "--from", "r"]);
+    done(&host, &["dlq", "redrive", "--from", "q"]);
+    assert_eq!(host.bodies("q"), ["1", "2", "3"]);
+}
+
+#[test]
+fn a_resend_warns_of_the_order_only_for_a_grouped_message() {
+    let (_home, host) = with_queues();
+    let [first, _, _] = dead_group(&host);
+    assert!(resend(&host, &first, &[]).contains("out of order"));
+    for flags in [&["--group", "g"][..], &[][..]] {
+        let id = done(&host, &[&["put", "q", "waiting"][..], flags].concat());
+        let (code, _, talk) = oncue(&host, &["message", "resend", "q", id.trim(), "--remove"]);
+        assert_eq!(code, 0, "{talk}");
+        assert_eq!(talk.contains("out of order"), !flags.is_empty(), "{talk}");
+    }
+}
+
+#[test]
+fn an_import_to_the_original_queue_warns_and_is_not_overtaken() {
+    let (_home, host) = with_queues();
+    let [first, _, third] = dead_group(&host);
+    let dead = "oncue.dead-letter";
+    assert!(!reimport(&host, dead, &third, dead).contains("out of order"));
+    assert!(reimport(&host, dead, &first, "q").contains("out of order"));
+    let (code, _, talk) = oncue(&host, &["dlq", "redrive", "--all", "--queue", dead]);
+    assert!(code == 4 && talk.contains("uncertain"), "{code} {talk}");
+    assert_eq!(host.bodies("q"), ["1"]);
 }

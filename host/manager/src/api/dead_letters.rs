@@ -2,6 +2,7 @@
 
 mod discard;
 mod filter;
+mod guard;
 mod held_back;
 mod listing;
 mod order;
@@ -32,7 +33,8 @@ pub struct DeadLettersDone {
     /// they were in flight. [`SkipReason`] lists the reasons that apply to a redrive.
     pub stayed: u64,
     /// The number of dead letters that were not redriven because an older dead letter of the same
-    /// message group must go first. That older message is on another queue.
+    /// message group must go first. That older message is on another queue, was skipped, or has
+    /// failed again.
     ///
     /// These are also counted in [`Self::stayed`].
     pub held_back: u64,

@@ -68,8 +68,9 @@ pub(super) fn settle_all(
             .map_err(|failure| name_reason_option(failure, &selection.filter))
             .map_err(|failure| after_progress(failure, settled(&total), count))?;
         if settled(&total) == before && !unfinished.is_empty() {
-            let why = "an older dead letter of the same message group is on another queue; \
-                       redrive the older dead letter first, or omit --queue";
+            let why = "an older dead letter of the same message group is on another queue, was \
+                       skipped, or has failed again. Redrive or discard it first, then repeat \
+                       the command. To find it, run \"oncue dlq list --messages\"";
             stayed(context, count_of(&remainder, "held-back"), why);
             holders::add(&mut total, remainder);
             break;

@@ -1,5 +1,5 @@
-//! Finds the message groups that have dead letters on several queues, so that a redrive of one
-//! queue can hold back the newer members.
+//! Finds the dead letters that a redrive of one queue leaves behind, so that it can hold back the
+//! newer members of their message groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,49 +8,75 @@ use oncue_core::names::QueueName;
 use oncue_store::Browsed;
 
 use super::DeadLetterFilter;
-use super::selection::{MessageGroup, group_of};
+use super::selection::{MessageGroup, Selection, first_group_of, group_of};
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
 use crate::contract::error::ApiError;
 use crate::queues::damage::check_complete;
 
+/// Returns the message groups in which a dead letter must go before those with higher ids.
+/// `is_selected` says whether the redrive will move this dead letter.
+fn blocked_groups(
+    browsed: &Browsed,
+    filter: &DeadLetterFilter,
+    is_selected: bool,
+) -> [Option<MessageGroup>; 2] {
+    let message = &browsed.message;
+    let record = message.dead_letter.as_deref();
+    let Some(record) = record.filter(|it| !filter.skips(it)) else {
+        return [None, None];
+    };
+    let is_due = !is_selected && filter.wants(browsed) && filter.frees(record);
+    // A message that failed again returns only to its backout queue, so it blocks its first group
+    // even if it is selected. Filters describe the latest failure, so they cannot rule it out.
+    let is_named = filter.ids.is_empty() || filter.ids.contains(&message.header.id);
+    [
+        group_of(message, record).filter(|_| is_due),
+        first_group_of(message, record).filter(|_| is_named),
+    ]
+}
+
 impl DeadLetters<'_> {
-    /// Returns the sequence number of each message group's oldest dead letter outside `queue`. A
-    /// redrive uses the result to keep groups in order.
-    pub(super) async fn oldest_elsewhere(
+    /// Maps each message group in `selection` to the sequence number of its oldest dead letter that
+    /// this redrive of `queue` does not return to the group's queue.
+    pub(super) async fn oldest_left_behind(
         self,
         queue: &QueueName,
         filter: &DeadLetterFilter,
+        selection: &Selection,
     ) -> Result<BTreeMap<MessageGroup, Sequence>, ApiError> {
-        // Only the groups that `filter` selects on `queue` matter. On the other queues, dead
-        // letters that `filter` would not redrive are ignored.
-        let mut others = self.backout_queues();
-        others.insert(QueueName::dead_letter());
-        others.retain(|other| other != queue && self.shared.depth(other) > 0);
-        let mut oldest = BTreeMap::new();
-        if others.is_empty() {
-            return Ok(oldest);
-        }
-        let selection = self.select_dead_letters(queue, filter).await?;
-        let groups: BTreeSet<MessageGroup> = (selection.oldest.into_values())
-            .filter_map(|(_, origin, group)| Some((origin, group?)))
+        let groups: BTreeSet<MessageGroup> = (selection.oldest.values())
+            .filter_map(|(_, origin, group)| Some((origin.clone(), group.clone()?)))
             .collect();
+        let mut oldest = BTreeMap::new();
         if groups.is_empty() {
             return Ok(oldest);
         }
-        for other in &others {
-            let filter = &filter.for_other_queue(other);
+        for holder in &self.holders_with(queue) {
+            let is_own = holder == queue;
+            let mut filter = match is_own {
+                true => filter.clone(),
+                false => filter.for_other_queue(holder),
+            };
+            // An earlier request of the same command may have just returned a dead letter to its
+            // backout queue, which renews its time of failure.
+            filter.failed_before = None;
             let mut cursor = None;
             for _ in 0..MAX_BULK_PAGES {
-                let page = self.handle.bulk_page(other, cursor)?;
-                // A damaged dead letter may be an older member of one of the groups.
-                check_complete(other, page.damaged)?;
+                let page = self.handle.bulk_page(holder, cursor)?;
+                if !is_own || filter.ids.is_empty() {
+                    // A damaged dead letter may be an older member of one of the groups.
+                    check_complete(holder, page.damaged)?;
+                }
                 for browsed in &page.messages {
-                    let group = self.redriven_group(browsed, filter);
-                    if let Some(group) = group.filter(|group| groups.contains(group)) {
-                        let sequence = browsed.message.header.id.sequence;
-                        let known = oldest.entry(group).or_insert(sequence);
-                        *known = sequence.min(*known);
+                    let sequence = browsed.message.header.id.sequence;
+                    let is_selected = is_own && selection.oldest.contains_key(&sequence);
+                    let blocked = blocked_groups(browsed, &filter, is_selected);
+                    for group in blocked.into_iter().flatten() {
+                        if groups.contains(&group) {
+                            let known = oldest.entry(group).or_insert(sequence);
+                            *known = sequence.min(*known);
+                        }
                     }
                 }
                 cursor = page.next;
@@ -63,15 +89,11 @@ impl DeadLetters<'_> {
         Ok(oldest)
     }
 
-    /// Returns the message group (ordering key) of a dead letter. Returns `None` if the message has
-    /// no group, or if a redrive with `filter` would skip it.
-    fn redriven_group(self, browsed: &Browsed, filter: &DeadLetterFilter) -> Option<MessageGroup> {
-        let message = &browsed.message;
-        let record = message.dead_letter.as_deref()?;
-        let is_redriven = filter.wants(browsed)
-            && filter.frees(record)
-            && !filter.skips(record)
-            && !(filter.ids.is_empty() && self.evades_inbox(message, record));
-        group_of(message, record).filter(|_| is_redriven)
+    /// Returns `queue`, the dead-letter queue and the backout queues, except those that are empty.
+    pub(super) fn holders_with(self, queue: &QueueName) -> BTreeSet<QueueName> {
+        let mut holders = self.backout_queues();
+        holders.extend([QueueName::dead_letter(), queue.clone()]);
+        holders.retain(|holder| self.shared.depth(holder) > 0);
+        holders
     }
 }

@@ -6,7 +6,6 @@ use oncue_core::message::Attempts;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Disposition;
 
-use super::selection::group_of;
 use super::{DeadLetterFilter, DeadLettersDone, SkipReason};
 use crate::api::handle::DeadLetters;
 use crate::api::pending_puts::PendingChecks;
@@ -35,7 +34,8 @@ impl DeadLetters<'_> {
     /// - A second failure could route it to a queue that the caller may not write to.
     /// - Its idempotency key shows that it is a duplicate.
     /// - It is scheduled for later delivery, and the redrive cannot preserve the delay.
-    /// - The filter also matches an older dead letter of its message group on another queue.
+    /// - An older dead letter of its message group stays behind, although the filter matches it or
+    ///   it has failed again on a backout queue.
     ///
     /// The following are skipped unless the filter asks for them:
     ///
@@ -56,10 +56,8 @@ impl DeadLetters<'_> {
         plugins
             .handlers_current(self.origins(queue, filter))
             .await?;
-        let elsewhere = self.oldest_elsewhere(queue, filter).await?;
         let selection = self.select_dead_letters(queue, filter).await?;
-        let overtaken = self.first_overtaken(queue, &selection).await?;
-        let copies = self.skips_for_copies(queue, filter, &selection).await?;
+        let mut guard = self.order_guard(queue, filter, &selection).await?;
         let (mut origins, mut held_back) = (BTreeSet::new(), 0);
         let (mut room, mut pending) = (RedriveRoom::default(), PendingChecks::default());
         let mut skips = BTreeMap::<(SkipReason, QueueName), u64>::new();
@@ -67,23 +65,13 @@ impl DeadLetters<'_> {
             let mut skip = |reason: SkipReason| {
                 *skips.entry((reason, record.queue.clone())).or_default() += 1;
             };
-            let origin = self
-                .destination(message, record, filter)
-                .map_err(&mut skip)
-                .ok()?;
-            let group = group_of(message, record);
-            let doubt = group.as_ref().and_then(|group| copies.get(group));
-            if let Some((_, reason)) = doubt.filter(|it| it.0 <= message.header.id.sequence) {
-                skip(*reason);
-                return None;
+            let destination = self.destination(message, record, filter);
+            if destination.is_err() {
+                guard.leave_behind(message, record);
             }
-            let first = group.as_ref().and_then(|group| overtaken.get(group));
-            if first.is_some_and(|first| *first <= message.header.id.sequence) {
-                skip(SkipReason::ReordersGroup);
-                return None;
-            }
-            let oldest = group.and_then(|group| elsewhere.get(&group));
-            if oldest.is_some_and(|oldest| *oldest < message.header.id.sequence) {
+            let origin = destination.map_err(&mut skip).ok()?;
+            guard.check(message, record).map_err(&mut skip).ok()?;
+            if guard.holds_back(message, record) {
                 held_back += 1;
                 return None;
             }

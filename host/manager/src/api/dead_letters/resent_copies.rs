@@ -1,18 +1,19 @@
 //! Finds the message groups whose order is in doubt because of a resent copy or an import.
 //!
 //! A redriven message keeps its id, but a resent copy has a new id, so the copy is delivered last.
-//! The copy's property `oncue-resent-from` is only a hint. Any producer can set it, and its id
-//! means nothing after an import, a move or a transfer. This module therefore never uses the
-//! property to let a dead letter go ahead of one with a lower id.
+//! The copy's property `oncue-resent-from` cannot show where the copy belongs. It may name another
+//! copy, any producer can set it, and its id means nothing after an import, a move or a transfer.
+//! This module therefore ignores the property's value, and assumes that a copy may belong before
+//! any message with a lower id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_core::message::{Header, MessageId, Sequence};
+use oncue_core::message::{Header, Sequence};
 use oncue_core::names::QueueName;
 
 use super::DeadLetterFilter;
 use super::order::OriginalPut;
-use super::selection::{MessageGroup, Selection, group_of};
+use super::selection::{MessageGroup, Selection, first_group_of, group_of};
 use super::skips::{SkipReason, has_place_in_group};
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
@@ -23,28 +24,17 @@ use crate::queues::redriven::RESENT_FROM;
 /// The maximum number of dead letters whose positions one redrive keeps in memory.
 const MAX_MEMBERS: usize = 1_000_000;
 
-/// Returns the id of the message from which this message claims to have been resent.
-fn original_of(header: &Header) -> Option<MessageId> {
-    let property = header.properties.iter().find(|it| it.0 == RESENT_FROM)?;
-    property.1.parse().ok()
-}
-
-/// A dead letter of a message group.
-struct Member {
-    sequence: Sequence,
-    /// The sequence number of the original if this is a resent copy, and otherwise its own.
-    position: Sequence,
-    /// Whether the original's id is from another store, so that `position` cannot be compared.
-    is_foreign: bool,
-    put: OriginalPut,
+fn has_property(header: &Header, name: &str) -> bool {
+    header.properties.iter().any(|it| it.0 == name)
 }
 
 /// The dead letters of one message group.
 #[derive(Default)]
 struct Group {
     /// Sorted by sequence number once the scan has ended.
-    members: Vec<Member>,
-    has_copy: bool,
+    members: Vec<(Sequence, OriginalPut)>,
+    oldest: Option<Sequence>,
+    newest_copy: Option<Sequence>,
     has_import: bool,
     /// Whether members were omitted because of [`MAX_MEMBERS`].
     is_truncated: bool,
@@ -52,56 +42,56 @@ struct Group {
 
 impl Group {
     fn add(&mut self, header: &Header, has_room: bool) {
-        let (sequence, original) = (header.id.sequence, original_of(header));
-        self.has_copy |= original.is_some();
-        self.has_import |= header.properties.iter().any(|it| it.0 == IMPORTED_FROM);
+        let sequence = header.id.sequence;
+        self.oldest = Some(self.oldest.map_or(sequence, |it| it.min(sequence)));
+        if has_property(header, RESENT_FROM) {
+            self.newest_copy = self.newest_copy.max(Some(sequence));
+        }
+        self.has_import |= has_property(header, IMPORTED_FROM);
         self.is_truncated |= !has_room;
         if has_room {
-            self.members.push(Member {
-                sequence,
-                position: original.map_or(sequence, |id| id.sequence.min(sequence)),
-                is_foreign: original.is_some_and(|id| id.origin != header.id.origin),
-                put: OriginalPut::of(header),
-            });
+            self.members.push((sequence, OriginalPut::of(header)));
         }
     }
 
     /// Returns whether a resent or imported dead letter may belong before one with a lower id.
     fn is_uncertain(&self) -> bool {
         let mut pairs = self.members.iter().zip(self.members.iter().skip(1));
-        (self.has_copy && self.is_truncated)
-            || pairs.any(|(first, next)| {
-                next.is_foreign
-                    || next.position < first.position
-                    || (self.has_import && first.put.is_after(next.put))
-            })
+        self.newest_copy > self.oldest
+            || (self.has_import
+                && (self.is_truncated || pairs.any(|(first, next)| first.1.is_after(next.1))))
     }
 
-    /// Returns the first dead letter that may belong after `copy`, but would be delivered before
-    /// it. The group's order must not be uncertain.
-    fn first_overtaking(&self, copy: Sequence, original: Sequence) -> Option<Sequence> {
-        if self.is_truncated {
-            return Some(original);
+    /// Returns the reason to skip the group if the order of its dead letters and `waiting` cannot
+    /// be proven. `waiting` is a message of the group on its original queue.
+    fn conflict_with(&self, waiting: &Header) -> Option<SkipReason> {
+        let sequence = waiting.id.sequence;
+        if has_property(waiting, RESENT_FROM) && self.oldest.is_some_and(|it| it < sequence) {
+            return Some(SkipReason::AwaitsResentCopy);
         }
-        let index = self.members.partition_point(|it| it.position <= original);
-        let first = self.members.get(index)?.sequence;
-        (first < copy).then_some(first)
+        let overtakes_import = has_property(waiting, IMPORTED_FROM) && {
+            let ahead = self.members.partition_point(|it| it.0 < sequence);
+            let (last, put) = (self.members[..ahead].last(), OriginalPut::of(waiting));
+            self.is_truncated || last.is_some_and(|it| it.1.is_after(put))
+        };
+        let is_ahead_of_copy = self.newest_copy.is_some_and(|copy| sequence < copy);
+        (overtakes_import || is_ahead_of_copy).then_some(SkipReason::UncertainOrder)
     }
 }
 
 impl DeadLetters<'_> {
-    /// Finds the groups in `selection` that a resent copy or an import affects. Maps each to the
-    /// sequence number from which its dead letters must be skipped, and to the reason.
-    pub(super) async fn skips_for_copies(
+    /// Finds the groups in `selection` whose order a resent copy or an import makes uncertain. Maps
+    /// each to the reason for skipping its dead letters.
+    pub(super) async fn unproven_groups(
         self,
         queue: &QueueName,
         filter: &DeadLetterFilter,
         selection: &Selection,
-    ) -> Result<BTreeMap<MessageGroup, (Sequence, SkipReason)>, ApiError> {
+    ) -> Result<BTreeMap<MessageGroup, SkipReason>, ApiError> {
         let (mut skips, mut groups) = (BTreeMap::new(), BTreeMap::new());
         for (key, group) in self.whole_groups(queue, filter, selection).await? {
             if group.is_uncertain() {
-                skips.insert(key, (Sequence(0), SkipReason::UncertainOrder));
+                skips.insert(key, SkipReason::UncertainOrder);
             } else {
                 groups.insert(key, group);
             }
@@ -118,16 +108,12 @@ impl DeadLetters<'_> {
                 // A copy in flight counts too, because it may be backed out.
                 for browsed in &page.messages {
                     let header = &browsed.message.header;
-                    if let Some(original) = original_of(header)
-                        && let Some(name) = &header.group
+                    if let Some(name) = &header.group
                         && let key = (origin.clone(), name.clone())
                         && let Some(group) = groups.get(&key)
-                        && let Some(first) =
-                            group.first_overtaking(header.id.sequence, original.sequence)
+                        && let Some(reason) = group.conflict_with(header)
                     {
-                        let reason = SkipReason::AwaitsResentCopy;
-                        let known = skips.entry(key).or_insert((first, reason));
-                        known.0 = first.min(known.0);
+                        skips.entry(key).or_insert(reason);
                     }
                 }
                 cursor = page.next;
@@ -155,23 +141,24 @@ impl DeadLetters<'_> {
         if groups.is_empty() {
             return Ok(groups);
         }
-        let (mut holders, mut count) = (self.backout_queues(), 0);
-        holders.extend([QueueName::dead_letter(), queue.clone()]);
-        holders.retain(|holder| self.shared.depth(holder) > 0);
-        for holder in &holders {
+        let mut count = 0;
+        for holder in &self.holders_with(queue) {
             let mut cursor = None;
             for _ in 0..MAX_BULK_PAGES {
                 let page = self.handle.bulk_page(holder, cursor)?;
                 for browsed in &page.messages {
                     let message = &browsed.message;
-                    if let Some(record) = message.dead_letter.as_deref()
-                        && !filter.skips(record)
-                        && has_place_in_group(message, record)
-                        && let Some(key) = group_of(message, record)
-                        && let Some(group) = groups.get_mut(&key)
-                    {
-                        group.add(&message.header, count < MAX_MEMBERS);
-                        count += 1;
+                    let record = message.dead_letter.as_deref();
+                    let Some(record) = record.filter(|it| !filter.skips(it)) else {
+                        continue;
+                    };
+                    let has_place = has_place_in_group(message, record);
+                    let latest = group_of(message, record).filter(|_| has_place);
+                    for key in latest.into_iter().chain(first_group_of(message, record)) {
+                        if let Some(group) = groups.get_mut(&key) {
+                            group.add(&message.header, count < MAX_MEMBERS);
+                            count += 1;
+                        }
                     }
                 }
                 cursor = page.next;
@@ -182,7 +169,7 @@ impl DeadLetters<'_> {
             }
         }
         for group in groups.values_mut() {
-            group.members.sort_unstable_by_key(|it| it.sequence);
+            group.members.sort_unstable_by_key(|it| it.0);
         }
         Ok(groups)
     }

@@ -24,6 +24,13 @@ pub(super) fn group_of(message: &Message, record: &DeadLetter) -> Option<Message
     Some((record.queue.clone(), name))
 }
 
+/// Returns the message's group on the queue where it first failed, if it has since failed again on
+/// another queue.
+pub(super) fn first_group_of(message: &Message, record: &DeadLetter) -> Option<MessageGroup> {
+    let first = record.first.as_deref()?;
+    group_of(message, first).filter(|_| has_place_in_group(message, first))
+}
+
 /// The dead letters that were selected to be redriven or discarded.
 #[derive(Default)]
 pub(super) struct Selection {

@@ -41,12 +41,12 @@ const REORDERS_GROUP: &str = "\
     messages by id";
 const AWAITS_RESENT_COPY: &str = "\
     the original queue has a resent copy that may belong before this message in its \
-    group. If it does, repeat the redrive when the copy has been handled. Waiting \
-    messages of the group will then go first, even later ones. Otherwise, or to keep \
-    the message ahead of those and of the copy, redrive it by id now";
+    group. Redrive by id now the dead letters that must go ahead of the copy. For the \
+    others, repeat the redrive when the copy has been handled. Waiting messages of \
+    the group will then go first, even later ones";
 const UNCERTAIN_ORDER: &str = "\
-    the order of the message's group is uncertain, because its dead letters include a \
-    resent copy or an imported message that may belong before another of them. \
+    the order of the message's group is uncertain, because a resent copy or an \
+    imported message may belong before or between its dead letters. \
     Redrive them by id, one at a time and in the right order. Wait until each has \
     been handled before you redrive the next";
 
