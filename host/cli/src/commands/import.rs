@@ -24,6 +24,10 @@ const NEW_IDS: &str = "the imported messages have new ids, so a handler treats t
     messages. If you redrive them, the handler may repeat requests that it already sent for the \
     originals";
 
+const OUT_OF_ORDER: &str = "warning: messages that are imported to the queue where they failed do \
+    not regain their positions in their groups, so they can be handled out of order. They go \
+    behind the waiting messages of their groups, and do not wait for other dead letters";
+
 /// The maximum number of dead letters per request.
 const BATCH_LINES: usize = 250;
 
@@ -44,6 +48,8 @@ struct Importer<'a> {
     /// was confirmed.
     sent_line: u64,
     batch_limit: BatchLimit,
+    /// Whether a grouped message may have been imported to the queue where it failed.
+    may_reorder: bool,
 }
 
 pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
@@ -56,6 +62,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         sent_line: 0,
         totals: Imported::default(),
         batch_limit: BatchLimit::default(),
+        may_reorder: false,
     };
     let ended = importer.read();
     let Imported {
@@ -72,6 +79,9 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
              source, backout and dead-letter queues for duplicates before you redrive",
             letters = number_of(unchecked, "imported dead letter")
         ));
+    }
+    if importer.may_reorder {
+        context.screen.say(OUT_OF_ORDER);
     }
     let said = format!("{} imported", number_of(imported, "dead letter"));
     if let Err(mut failure) = ended {
@@ -268,6 +278,9 @@ impl Importer<'_> {
         let part = self.context.client.read::<Imported>(request);
         let part = part.map_err(|failure| by_lines(failure, lines))?;
         self.confirmed_line = self.sent_line;
+        let queue = self.args.holder.queue.as_str();
+        let rejoins = |it: &Value| it["group"].is_string() && it["dead-letter"]["queue"] == queue;
+        self.may_reorder |= part.imported > 0 && letters.iter().any(rejoins);
         let totals = &mut self.totals;
         totals.imported = totals.imported.saturating_add(part.imported);
         totals.present = totals.present.saturating_add(part.present);

@@ -45,7 +45,6 @@ mod put;
 mod queue;
 mod replay;
 mod resend;
-mod resend_order;
 mod rollout;
 mod schedule;
 mod shell;

@@ -14,7 +14,7 @@ use oncue_terminal::input;
 use oncue_terminal::render::text::to_base64;
 use serde_json::{Map, Value, json};
 
-use super::{Context, put, resend_order};
+use super::{Context, put};
 use crate::args::messages::ResendArgs;
 use crate::client::{Request, decode};
 
@@ -170,6 +170,18 @@ fn edit(file: &Path, original: &[u8]) -> Result<Vec<u8>, Failure> {
     Ok(body)
 }
 
+/// Warns that the copy of a grouped message does not take the position of `original`.
+fn warn_of_order(context: &Context, original: Option<&MessageJson>) {
+    // No check of the queues could rule this out, because later messages may already be handled.
+    if let Some(group) = original.and_then(|it| it.group.as_ref()) {
+        context.screen.say(&format!(
+            "warning: the copy does not keep the original's position in group \"{group}\", so it \
+             can be handled out of order. It goes behind the group's waiting messages, and does \
+             not wait for the group's dead letters"
+        ));
+    }
+}
+
 fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(), Failure> {
     let (queue, id) = (args.message.queue.as_str(), args.message.id.to_string());
     put::warn_of_zero_expiry(context, args.fields.expiry.as_deref());
@@ -202,8 +214,8 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
              check the copy's properties"
         ));
     }
-    if let Some(original) = &before {
-        resend_order::warn(context, original, &answer);
+    if answer["repeated"] != true {
+        warn_of_order(context, before.as_ref());
     }
     let record = before.and_then(|it| it.dead_letter);
     if record.is_some_and(|it| it.resent) && answer["repeated"] != true {
@@ -219,6 +231,7 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     context.screen.text(&copy.id)?;
     let (to, when) = (copy.queue, if copy.repeated { " earlier" } else { "" });
     let original = match args.remove {
+        true if copy.repeated => "is removed. The copy has the first resend's edits".to_owned(),
         true => "is removed".to_owned(),
         false => format!(
             "{}. To remove the original (requires the \"operate\" right on its queue), run: oncue \
