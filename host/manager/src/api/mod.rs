@@ -40,6 +40,7 @@ mod receiver;
 mod recordings;
 mod redactor;
 mod repeatable;
+mod repeated_resend;
 mod repeats;
 mod resend;
 mod retry;
