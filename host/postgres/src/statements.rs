@@ -74,10 +74,19 @@ const READ: &str = "
 const PUBLISH: &str = "
     UPDATE base SET id = $1, begun = 0, number = $2, checksum = $3, start = $4, parts = $5,
         bytes = $6, message_bytes = $7, parts_checksum = $8
-    WHERE begun = $1 AND number < $2 AND (SELECT count(*) FROM base_parts WHERE id = $1) = $5
+    WHERE begun = $1 AND number <= $2 AND (SELECT count(*) FROM base_parts WHERE id = $1) = $5
         AND (EXISTS (SELECT FROM log WHERE number = $2 AND checksum = $3)
-            OR EXISTS (SELECT FROM lease WHERE epoch = 0 FOR SHARE))
+            OR (number < $2 AND EXISTS (SELECT FROM lease WHERE epoch = 0 FOR SHARE)))
     RETURNING true";
+
+/// The query that returns a row if snapshot parts or log entries are missing. It reads the current
+/// snapshot's position itself, so that concurrent pruning does not look like a gap.
+const GAP: &str = "
+    SELECT FROM base
+    WHERE (SELECT count(*) FROM base_parts WHERE base_parts.id = base.id) < parts
+        OR (SELECT count(*) FROM log
+            WHERE log.number > greatest($1::bigint, base.number) AND log.number <= $2::bigint
+        ) < $2::bigint - greatest($1::bigint, base.number)";
 
 /// The statement that deletes obsolete log entries and snapshot parts. Each run deletes at most
 /// 4,096 entries, about 8 MiB of entries, and two snapshot parts.
@@ -273,6 +282,11 @@ impl Connection for Session {
         let sql = "SELECT batch FROM base_parts WHERE id = $1 AND part = $2";
         let rows = self.bulk(READ_BYTES, sql, &[&to_bigint(id), &to_bigint(part)])?;
         Ok(rows.first().map(|row| row.get("batch")))
+    }
+
+    fn has_gap(&mut self, after: u64, last: u64) -> io::Result<bool> {
+        let rows = self.query(GAP, &[&to_bigint(after), &to_bigint(last)])?;
+        Ok(!rows.is_empty())
     }
 
     fn prune(&mut self, offset: u64) -> io::Result<bool> {

@@ -1,4 +1,4 @@
-//! Rows are deleted from the end of the shared log, while the lease still lists them as durable.
+//! Rows that hold durable commits are deleted from the database.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use oncue_store::cluster::Database as _;
 
 use super::database::Database;
 use super::hosts::{self, join};
+use super::stepped::{Machine, catch_up, commit};
 use crate::host::Dirs;
 use crate::wait::until;
 
@@ -20,7 +21,9 @@ fn lose_the_second_put(database: &Database) -> Dirs {
     let end = database.psql("SELECT max(number) FROM oncue.log");
     host.put("lost", b"second");
     assert_eq!(host.stop(), 0);
-    database.psql(&format!("DELETE FROM oncue.log WHERE number > {end}"));
+    database.psql(&format!(
+        "DELETE FROM oncue.log WHERE number > {end} AND {end} >= (SELECT number FROM oncue.base)"
+    ));
     home
 }
 
@@ -70,4 +73,76 @@ fn a_log_that_ends_before_the_base_snapshot_continues_from_the_snapshot() {
     );
     let state = postgres.connect().look().unwrap();
     assert_eq!((state.end.number, state.end_offset), (5, 900));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn an_idle_owner_replaces_missing_rows_before_any_host_needs_them() {
+    let database = Database::start();
+    let machine = || Machine::new(&database.url(), Duration::from_secs(600));
+    let owning = machine();
+    let owner = owning.own();
+    for number in 0..5 {
+        commit(&owner, number).unwrap();
+    }
+    owning.beat(&owner);
+    let base_after_a_pass = || {
+        for _ in 0..100 {
+            owner.step_base();
+        }
+        database.psql("SELECT id FROM oncue.base")
+    };
+    let mut base = base_after_a_pass();
+    assert_eq!(base, "0", "a complete log needs no snapshot");
+    for rows in ["log WHERE number = 3", "base_parts WHERE part = 0"] {
+        database.psql(&format!("DELETE FROM oncue.{rows}"));
+        let replaced = std::mem::replace(&mut base, base_after_a_pass());
+        assert_ne!(base, replaced, "{rows}");
+        assert_eq!(base_after_a_pass(), base, "{rows}");
+        let joining = machine();
+        catch_up(&mut joining.follow(), &owner);
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_gap_in_the_log_can_be_accepted_after_the_later_entries_are_discarded() {
+    let database = Database::start();
+    let ([_home], [host]) = hosts::start(&database.url(), &[]);
+    host.define_plain("kept");
+    host.define_plain("lost");
+    host.put("kept", b"first");
+    let end = database.psql("SELECT max(number) FROM oncue.log");
+    host.put("lost", b"second");
+    host.put("lost", b"third");
+    assert_eq!(host.stop(), 0);
+    database.psql(&format!("DELETE FROM oncue.log WHERE number = {end} + 1"));
+
+    let home = Dirs::new();
+    let waiting = join(&home, &database.url(), "b", &["--accept-loss"]);
+    until("a report of the gap", || {
+        let trouble = database.psql("SELECT trouble FROM oncue.hosts WHERE name = 'b'");
+        trouble.contains("For a last resort")
+    });
+    assert_eq!(waiting.stop(), 0);
+    database.psql(&format!(
+        "UPDATE oncue.lease
+         SET acknowledged = greatest(acknowledged, (SELECT max(number) FROM oncue.log));
+         DELETE FROM oncue.log WHERE number > {end}"
+    ));
+    assert_loss_can_be_accepted(&database, &home);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn only_the_host_that_creates_an_empty_store_reports_it() {
+    let database = Database::start();
+    for is_first in [true, false] {
+        let ([_home], [host]) = hosts::start(&database.url(), &[]);
+        until("the start of the term", || {
+            host.log().contains("serving as the owner")
+        });
+        assert_eq!(host.log().contains("no store found"), is_first);
+        assert_eq!(host.stop(), 0);
+    }
 }

@@ -94,12 +94,19 @@ pub trait Connection: Send {
     ///
     /// - Another upload was started after this one.
     /// - Some of the snapshot's parts are missing.
-    /// - The snapshot is not newer than the current one.
+    /// - The snapshot is older than the current one. A snapshot of the same entry may replace the
+    ///   current one, but only if the log has that entry.
     /// - The log lacks the entry at which the snapshot was taken. This is not checked for a new
     ///   store that no host has owned yet.
     fn publish_base(&mut self, base: &BaseSnapshot) -> io::Result<bool>;
 
     fn read_part(&mut self, id: u64, part: u32) -> io::Result<Option<Vec<u8>>>;
+
+    /// Returns whether the database lacks a part of the current snapshot, or a log entry with a
+    /// number above `after` and up to `last`. Entries that the snapshot replaces are ignored.
+    ///
+    /// This only counts rows, so it does not detect damaged contents.
+    fn has_gap(&mut self, after: u64, last: u64) -> io::Result<bool>;
 
     /// Deletes a limited amount of obsolete data from the database. Returns `false` if there was
     /// nothing to delete.

@@ -25,9 +25,10 @@ const READ_BYTES: u64 = 4 * 1024 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Mismatch {
     #[error(
-        "entry {0} of the shared log is missing or damaged. If no other host is serving the store, \
-         start a host whose local copy has that entry, or restore a backup. Starting with \
-         --accept-loss does not help"
+        "entry {0} of the shared log is missing or damaged. If another host is serving the store, \
+         wait for it to write a new snapshot. Otherwise, start a host whose local copy has that \
+         entry, or restore a backup. --accept-loss cannot skip the entry. For a last resort, \
+         see \"A log entry is missing or damaged\" in the manual"
     )]
     Unreadable(u64),
     #[error("{0}")]

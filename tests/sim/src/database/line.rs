@@ -189,6 +189,11 @@ impl Connection for Line {
         })
     }
 
+    fn has_gap(&mut self, _after: u64, _last: u64) -> io::Result<bool> {
+        // The simulated database loses only its newest commits, never a row in between.
+        Ok(false)
+    }
+
     fn prune(&mut self, offset: u64) -> io::Result<bool> {
         self.send(Statement::Prune, move |it| it.prune(offset))
     }

@@ -160,10 +160,11 @@ impl Tables {
     pub(super) fn publish_base(&mut self, base: BaseSnapshot) -> bool {
         let number = base.position.number;
         let logged = self.log.get(&number).map(|entry| entry.position);
+        let is_newer = self.base.is_none_or(|old| old.position.number < number);
         let is_fit = self.begun == Some(base.id)
             && (0..base.parts).all(|part| self.parts.contains_key(&(base.id, part)))
-            && self.base.is_none_or(|old| old.position.number < number)
-            && (logged == Some(base.position) || self.lease.epoch == 0);
+            && self.base.is_none_or(|old| old.position.number <= number)
+            && (logged == Some(base.position) || (is_newer && self.lease.epoch == 0));
         if self.commit_if(is_fit) {
             (self.base, self.begun) = (Some(base), None);
         }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub(super) struct Tables {
     pub(super) roster: Roster,
-    log: Vec<Entry<Vec<u8>>>,
+    pub(super) log: Vec<Entry<Vec<u8>>>,
     carried: Vec<u8>,
     /// Hosts cannot announce themselves.
     pub(super) is_away: bool,
@@ -139,6 +139,10 @@ impl Connection for MemoryDatabase {
 
     fn read_part(&mut self, _: u64, _: u32) -> io::Result<Option<Vec<u8>>> {
         Ok(None)
+    }
+
+    fn has_gap(&mut self, _: u64, _: u64) -> io::Result<bool> {
+        Ok(false)
     }
 
     fn prune(&mut self, _: u64) -> io::Result<bool> {

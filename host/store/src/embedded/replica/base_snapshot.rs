@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use oncue_core::canary::canary;
 
+use super::gap_check::GapCheck;
 use crate::cluster::{BaseSnapshot, Connection, Database, Member, State};
 use crate::embedded::engine::layers::LAYERS_TO_WAIT;
 use crate::embedded::engine::{Engine, View};
@@ -47,6 +48,7 @@ pub(crate) struct BaseSnapshotWriter {
     member: Arc<Member>,
     connection: Box<dyn Connection>,
     steps_to_skip: u32,
+    gap_check: GapCheck,
 }
 
 impl BaseSnapshotWriter {
@@ -58,6 +60,7 @@ impl BaseSnapshotWriter {
             connection: member.database.connect(),
             member,
             steps_to_skip: 0,
+            gap_check: GapCheck::default(),
         })
     }
 
@@ -86,7 +89,15 @@ impl BaseSnapshotWriter {
 
     fn shorten_log(&mut self) -> io::Result<()> {
         let state = self.connection.look()?;
-        let written = match self.is_due(&state) {
+        let has_gap = self.gap_check.step(self.connection.as_mut(), &state)?;
+        if has_gap {
+            tracing::warn!(
+                "the database lacks a log entry or a part of the base snapshot, so a new host \
+                 could not load the store; writing a new snapshot from this host's copy. Find out \
+                 what deleted rows from the tables \"log\" or \"base_parts\""
+            );
+        }
+        let written = match has_gap || self.is_due(&state) {
             true => write(
                 &self.shared,
                 self.connection.as_mut(),

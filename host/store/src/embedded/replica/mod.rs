@@ -6,6 +6,7 @@
 pub(super) mod base_snapshot;
 pub(super) mod copy;
 pub(super) mod follower;
+mod gap_check;
 pub(super) mod owner;
 pub(super) mod salvaged_copy;
 mod term_history;

@@ -94,6 +94,13 @@ fn open(
     reason: Reason,
     options: &EmbeddedOptions,
 ) -> Result<Opened, StoreError> {
+    if engine.end().number == 0 {
+        tracing::info!(
+            "no store found in the database; creating an empty one. If you expected existing \
+             queues, stop this host and check --store. If the database was lost, restore a backup \
+             or another host's copy into an empty schema"
+        );
+    }
     let mut recovered = Recovered {
         origin: match engine.meta::<u32>(ORIGIN_KEY)? {
             0 => log.mark().unwrap_or_default().origin,
