@@ -1,6 +1,8 @@
 //! Processes the changes that are caused by time alone: the end of a delay, retry delay, deferral
 //! or lease, and the expiry of a message. They are applied before triggers are evaluated.
 
+use std::mem::take;
+
 use oncue_core::backout::{self, Trouble};
 use oncue_core::canary::canary;
 use oncue_core::declared::DeathReason;
@@ -23,9 +25,15 @@ use crate::queues::consumer_trace::ConsumerStep;
 use crate::queues::declared::{CLAIM_STEP, Loss};
 use crate::queues::lease_end::consumer_failed;
 
-/// The batch size for processing messages whose delay, lease or time to live has ended. Each batch
-/// is one unit of work.
+/// The batch size for processing messages whose delay, lease or time to live has ended. A batch is
+/// one unit of work, unless it reaches [`MOVED_BYTES`].
 const DUE_BATCH: usize = 1000;
+
+/// The total size of moved non-persistent messages at which a unit of work ends, in bytes.
+///
+/// A move to a quorum queue writes their bodies to the log. The owner of a shared store cannot
+/// renew its lease during that write, so a much larger unit could cause a failover.
+const MOVED_BYTES: u64 = 4 << 20;
 
 /// The maximum number of batches of due messages that one scheduler iteration processes. A message
 /// is due when its delay, lease or time to live ends. The limit keeps a flood of them from stalling
@@ -69,7 +77,7 @@ impl DueMessages {
     /// period after a store outage, so that consumers can acknowledge messages before their leases
     /// expire.
     fn grace_end(&mut self, catalog: &Catalog, now: Timestamp) -> Option<Timestamp> {
-        if std::mem::take(&mut self.is_grace_owed)
+        if take(&mut self.is_grace_owed)
             && catalog.queues.iter().any(|entry| entry.counts.leased > 0)
         {
             self.grace_until = Some(now.after(self.grace));
@@ -119,14 +127,37 @@ impl DueMessages {
                     return next;
                 }
             };
-            let mut spans = Vec::new();
-            let settle = |due| self.settle(cx, stalls, due, &mut spans);
-            let settles = Vec::from_iter(dues.into_iter().map(settle));
-            if !settles.is_empty() {
-                cx.commits.settle(owner, settles, spans);
-            }
+            self.commit_batch(cx, stalls, owner, dues);
         }
         cx.shared.store.next_due()
+    }
+
+    /// Settles the messages that `owner` has claimed, in as many units of work as their size needs.
+    fn commit_batch(
+        &mut self,
+        cx: &mut Context,
+        stalls: &mut Stalls,
+        owner: OwnerId,
+        dues: Vec<Due>,
+    ) {
+        let mut settles = Vec::with_capacity(dues.len());
+        let (mut spans, mut moved) = (Vec::new(), 0);
+        for due in dues {
+            let (is_persistent, size) = (due.message.header.persistent, due.message.header.size);
+            let settle = self.settle(cx, stalls, due, &mut spans);
+            if !is_persistent && matches!(settle.disposition, Disposition::Move { .. }) {
+                moved += size;
+            }
+            settles.push(settle);
+            if moved >= MOVED_BYTES {
+                cx.commits
+                    .settle(owner, take(&mut settles), take(&mut spans));
+                moved = 0;
+            }
+        }
+        if !settles.is_empty() {
+            cx.commits.settle(owner, settles, spans);
+        }
     }
 
     /// Decides whether to keep an expired message because it is a dead letter. If so, returns the

@@ -1,5 +1,6 @@
 //! Managers that take turns on a shared store. Stores are stepped, and all clocks are manual.
 
+mod backouts;
 mod damage;
 mod database;
 mod grace;
