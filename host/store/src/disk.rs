@@ -214,6 +214,16 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
         || Errno::from_io_error(error).is_some_and(|errno| SHORTAGES.contains(&errno))
 }
 
+/// Returns the condition that ends the shortage which `error` reports.
+pub(crate) fn shortage_fix(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::StorageFull => "there is free disk space",
+        io::ErrorKind::FileTooLarge => "the file size limit (ulimit -f) is raised",
+        io::ErrorKind::QuotaExceeded => "the disk quota has room",
+        _ => "more files can be opened (ulimit -n)",
+    }
+}
+
 /// Returns whether a read error means that a file is missing or corrupt.
 pub(crate) fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof};

@@ -136,7 +136,7 @@ pub enum CommitError {
     #[error(
         "the store is full; free disk space (for a shared store, also on the database server). If \
          the disk still has free space, but less than store-reserve, you can lower store-reserve \
-         instead [store-full]"
+         instead. Otherwise, check the disk quota and the file size limit [store-full]"
     )]
     Full,
     /// A put would make a queue exceed its share of the disk or of memory. Nothing was written.

@@ -299,7 +299,8 @@ pub trait Store: Send + Sync + 'static {
     fn status(&self) -> StoreStatus;
 
     /// Describes the first corruption that the store has found, such as an unreadable row or a
-    /// count that disagrees with an index.
+    /// count that disagrees with an index. A local store keeps reporting damage after a restart,
+    /// until it is repaired or verified to be intact.
     fn damage(&self) -> Option<String>;
 
     /// Returns how many of a queue's messages are known to be damaged. They still count towards the

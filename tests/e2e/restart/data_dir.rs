@@ -443,6 +443,10 @@ fn a_put_beyond_the_file_size_limit_is_refused_and_the_host_keeps_running() {
     let original = prlimit(Some(process), Resource::Fsize, lowered).unwrap();
     let refused = host.post("/v1/queues/q/messages", b"refused").expect(503);
     assert_eq!(refused.json()["code"], "store-full");
+    until("the log to name the limit", || {
+        host.log()
+            .contains("refusing puts until the file size limit")
+    });
     prlimit(Some(process), Resource::Fsize, original).unwrap();
     until("puts to resume", || {
         host.post("/v1/queues/q/messages", b"second").status == 201

@@ -355,8 +355,8 @@ impl Committer {
                 }
                 WriteFault::Write(error) => {
                     if self.shared.stop_reason().is_none() {
-                        tracing::error!(%error, "a write failed; refusing puts until there is free \
-                        disk space");
+                        let fix = crate::disk::shortage_fix(error);
+                        tracing::error!(%error, "a write failed; refusing puts until {fix}");
                     }
                     self.shared.has_append_failed.store(true, Ordering::SeqCst);
                     self.shared.stop(StopReason::Full);

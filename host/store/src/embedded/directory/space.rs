@@ -85,9 +85,10 @@ impl DataDir {
         }
         match std::fs::remove_file(self.ballast()) {
             Ok(()) => tracing::warn!(
-                "the disk is full or nearly full (store-reserve is {reserve} bytes). The host \
-                 deleted the file that reserves emergency disk space (store-ballast), so that \
-                 consumers can keep getting messages. Free some disk space",
+                "the store has run out of space or reached a limit (store-reserve is {reserve} \
+                 bytes). The host deleted the file that reserves emergency disk space \
+                 (store-ballast), so that consumers can keep getting messages. Check the free disk \
+                 space, the disk quota, and the limits on file size and open files",
                 reserve = self.reserve_bytes
             ),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -298,7 +298,13 @@ impl Engine {
 
     fn append_and_settle(&self, frame: &mut Frame) -> Appended {
         let mut write = || match self.log.append(frame) {
-            Appended::Unknown(_) => self.log.settle(),
+            Appended::Unknown(cause) => match self.log.settle() {
+                // Only the original error tells a full disk from a quota or a file size limit.
+                Appended::Absent(error) if is_shortage(&error) && is_shortage(&cause) => {
+                    Appended::Absent(cause)
+                }
+                settled => settled,
+            },
             known => known,
         };
         for _ in 1..WRITES_MAX {
