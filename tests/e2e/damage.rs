@@ -279,5 +279,10 @@ fn verify_and_repair_say_what_they_find_and_give_nothing_up_unasked() {
     let (code, text) = home.offline(&["repair", "--accept-loss"]);
     let state = "data may have been lost; it now holds 2 messages";
     assert!(code == 0 && text.contains(state), "{text}");
+    let (_, again) = home.offline(&["repair", "--accept-loss"]);
+    assert!(
+        again.contains("found that the store was damaged"),
+        "{again}"
+    );
     assert_eq!(home.start().bodies("q"), ["first body", "third body"]);
 }

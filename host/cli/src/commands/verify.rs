@@ -8,7 +8,7 @@ use oncue_daemon::home::{check_user, refuse_copy, refuse_store_directory, store_
 use oncue_daemon::host_lock::HostLock;
 use oncue_daemon::store_ids;
 use oncue_store::Store;
-use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, Verdict};
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, Verdict, repair_summary};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::number_of;
 use serde_json::json;
@@ -174,8 +174,13 @@ fn folder_remarks(folders: &[PathBuf], reported: Option<&Path>) -> Vec<String> {
     let others = folders.iter().filter(|it| Some(it.as_path()) != reported);
     others
         .map(|folder| {
-            let folder = folder.display();
-            format!("a repair saved its report, and any files that it replaced, in \"{folder}\"")
+            // An interrupted repair may have finished without printing its result.
+            let result = repair_summary(folder).map(|it| format!("; it found that {it}"));
+            format!(
+                "a repair saved its report, and any files that it replaced, in \"{}\"{}",
+                folder.display(),
+                result.unwrap_or_default()
+            )
         })
         .collect()
 }

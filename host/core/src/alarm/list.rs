@@ -108,7 +108,7 @@ alarms! {
          If the disk is full, free disk space or inodes (for a shared store, also on the database \
          server), but do not delete the store's files, which hold messages. If the disk reported \
          an error, check the disk and restart the host";
-    /// The store has detected corrupt data since the host started.
+    /// The store has detected corrupt data.
     StoreDamaged = "store-damaged",
         "if the damage is only in a host's local copy of a shared (PostgreSQL) store, do not \
          restore or repair, because the host rebuilds its copy automatically. Otherwise, check the \

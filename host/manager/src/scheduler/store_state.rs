@@ -147,7 +147,8 @@ pub(super) fn stop_fix(why: Option<StopReason>) -> String {
 }
 
 /// Raises the `store-damaged` alarm if the store has detected corrupt data. The alarm stays raised
-/// until the host stops. It is also raised while a repair awaits an operator's check.
+/// until the host stops, and returns at the next start if the store still reports the damage. It is
+/// also raised while a repair awaits an operator's check.
 pub(super) fn check_damage_alarm(cx: &mut Context, now: Timestamp) {
     let detail = match cx.shared.store.damage() {
         Some(what) => Some(format!("the store is damaged: {what}")),

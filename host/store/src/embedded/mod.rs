@@ -50,6 +50,7 @@ use oncue_core::message::Message;
 use oncue_core::unit_of_work::{Chain, OwnerId};
 use parking_lot::{Mutex, MutexGuard};
 
+pub use self::directory::archive::repair_summary;
 pub use self::directory::{is_diverged_copy, is_store_directory};
 pub use self::format::layout::SEQUENCE_BITS;
 pub use self::legacy::copy::OlderCopy;

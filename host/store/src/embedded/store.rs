@@ -375,7 +375,9 @@ impl Store for EmbeddedStore {
     }
 
     fn damage(&self) -> Option<String> {
-        self.shared.engine.read().as_ref()?.damage()
+        let found = self.shared.engine.read().as_ref()?.damage();
+        let is_local = self.shared.shared_log.is_none();
+        found.or_else(|| self.shared.dir.marked_damage().filter(|_| is_local))
     }
 
     fn damaged_messages(&self, queue: &QueueName) -> u64 {
@@ -419,6 +421,9 @@ impl Store for EmbeddedStore {
             }
             self.hand_over(log, engine, progress);
         } else if let Some(engine) = engine.as_ref().filter(|_| is_sound) {
+            if engine.damage().is_some() {
+                self.shared.dir.mark_damage();
+            }
             match self.end_cleanly(engine, progress) {
                 Ok(()) => {}
                 Err(fault @ WriteFault::Sync(_)) => self.shared.stop_permanently(&fault),

@@ -42,6 +42,14 @@ impl Harm {
     }
 }
 
+/// Returns the summary of the report in a repair's `folder`, or `None` if it cannot be read.
+pub fn repair_summary(folder: &Path) -> Option<&'static str> {
+    let lines = read_lines(&folder.join(REPORT_FILE)).ok()?;
+    let first = lines.first()?;
+    let summaries = [Harm::DataLost, Harm::IndexOnly].map(Harm::summary);
+    summaries.into_iter().find(|it| first.starts_with(it))
+}
+
 /// Keeps the record of a store repair: a report of the damage, and the damaged files themselves.
 /// Both are saved in a `damaged-N` folder.
 ///

@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 
 use super::{
-    BALLAST_FILE, DIVERGED_FILE, ENGINE_FOLDER, FORMAT, FORMAT_FILE, FORMAT_WORDS, LOCK_FILE,
-    NEW_TABLES_FOLDER, REBUILDING_FILE, RUNNING_FILE, TABLES_FOLDER, archive,
+    BALLAST_FILE, DAMAGE_FILE, DIVERGED_FILE, ENGINE_FOLDER, FORMAT, FORMAT_FILE, FORMAT_WORDS,
+    LOCK_FILE, NEW_TABLES_FOLDER, REBUILDING_FILE, RUNNING_FILE, TABLES_FOLDER, archive,
 };
 use crate::embedded::options::OpenError;
 use crate::log::{HIGH_WATER_FILE, is_segment};
@@ -21,6 +21,7 @@ pub(super) fn check_contents(path: &Path) -> Result<(), OpenError> {
         HIGH_WATER_FILE,
         BALLAST_FILE,
         DIVERGED_FILE,
+        DAMAGE_FILE,
         ENGINE_FOLDER,
         TABLES_FOLDER,
         NEW_TABLES_FOLDER,

@@ -8,12 +8,14 @@
 //! | `*.wal`, `high-water` | the log |
 //! | `tables/` | the flushed rows; named `tables.new/` while it is being created |
 //! | `diverged` | in a copy of a shared store: the database lacks commits that the copy has |
+//! | `corrupt` | a read found damage, and the store has not been repaired or verified since |
 //! | `ballast` | reserved space, deleted when the disk is full |
 //! | `engine/` | the data of formats 1 and 2, until it is upgraded |
 //! | `damaged-N/` | the report of a repair and the files that it replaced |
 
 pub(super) mod archive;
 mod checks;
+mod damage_mark;
 mod errors;
 mod lock;
 mod space;
@@ -46,6 +48,7 @@ const RUNNING_FILE: &str = "running";
 const REBUILDING_FILE: &str = "rebuilding";
 const BALLAST_FILE: &str = "ballast";
 const DIVERGED_FILE: &str = "diverged";
+const DAMAGE_FILE: &str = "corrupt";
 
 /// The names of the metadata files that are read when the store opens.
 pub(crate) const SMALL_FILES: [&str; 4] =
@@ -105,6 +108,8 @@ pub(crate) struct DataDir {
     /// Whether the ballast file (the emergency disk reserve) has yet to be created, because the
     /// disk was too full at the last attempt.
     is_ballast_postponed: AtomicBool,
+    /// Whether the file [`DAMAGE_FILE`] exists.
+    has_damage_mark: AtomicBool,
     reserve_bytes: u64,
     free_bytes: Option<Arc<AtomicU64>>,
 }
@@ -146,6 +151,7 @@ impl DataDir {
             has_format,
             lock: Mutex::new(Some(lock)),
             ballast_bytes: options.ballast_bytes,
+            has_damage_mark: AtomicBool::new(path.join(DAMAGE_FILE).exists()),
             ..Self::on(Arc::new(Directory::new(path).map_err(disk)?), options)
         })
     }
@@ -161,6 +167,7 @@ impl DataDir {
             lock: Mutex::default(),
             ballast_bytes: 0,
             is_ballast_postponed: AtomicBool::new(false),
+            has_damage_mark: AtomicBool::new(false),
             reserve_bytes: options.reserve_bytes,
             free_bytes: options.free_bytes.clone(),
         }

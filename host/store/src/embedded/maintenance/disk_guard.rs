@@ -63,6 +63,9 @@ impl DiskGuard {
             return;
         }
         let is_damaged = engine.damage().is_some();
+        if is_damaged && shared.shared_log.is_none() {
+            shared.dir.mark_damage();
+        }
         shared.watch_lease(engine);
         if is_damaged && shared.stop_reason() != Some(StopReason::Moved) {
             // No rebuild will bring the damaged messages back, so they must not block their queues.

@@ -377,6 +377,7 @@ fn accept_loss(
     let marked = engine.write_unflushed([copies::loss_accepted_row()]);
     marked.map_err(|fault| dir.store_error(fault.into()))?;
     renew_origin(engine, origin).map_err(disk)?;
+    dir.clear_damage_mark();
     dir.clear(Marker::Rebuilding).map_err(disk)?;
     dir.archive.finish().map_err(disk)?;
     Ok(opening)

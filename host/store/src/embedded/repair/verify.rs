@@ -55,7 +55,8 @@ pub struct Verdict {
 
 impl EmbeddedStore {
     /// Verifies every file and row of the store in `path`, and compares the queue counts with the
-    /// messages. It changes no data, but deletes tables that a crash left unfinished.
+    /// messages. It changes no data, but deletes tables that a crash left unfinished. If the
+    /// store is intact, it is no longer marked as damaged.
     ///
     /// # Errors
     /// Fails if the store is in use, has a newer format or cannot be read at all. Damage is
@@ -68,6 +69,9 @@ impl EmbeddedStore {
                 verdict.fault(what)
             }
             checked => checked?,
+        }
+        if verdict.faults.is_empty() {
+            dir.clear_damage_mark();
         }
         let repairs = dir.archive.folders();
         verdict.repair_folders = repairs.map_err(|error| dir.disk_error(error))?;

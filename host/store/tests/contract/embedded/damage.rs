@@ -86,6 +86,34 @@ fn a_flipped_byte_in_a_body_is_an_error_about_that_message_alone() {
 }
 
 #[test]
+fn damage_is_reported_across_restarts_until_a_repair() {
+    let home = closed(options(), |rig, q| {
+        rig.put(q);
+    });
+    tamper(&home.path, Space::Body, |_| Some(None));
+    let store = open(&home.path);
+    assert!(store.earliest(&home.q, 1, 0).is_err());
+    store.close();
+    drop(store);
+    let verdict = EmbeddedStore::verify(&home.path, &options()).unwrap();
+    assert!(!verdict.faults.is_empty());
+    assert!(open(&home.path).damage().is_some());
+    let repaired = EmbeddedStore::open(&home.path, accepting()).unwrap();
+    assert_eq!(repaired.damage(), None);
+    drop(repaired);
+    assert_eq!(open(&home.path).damage(), None);
+}
+
+#[test]
+fn verifying_an_intact_store_ends_the_report_of_damage() {
+    let home = closed(options(), |_, _| {});
+    std::fs::write(home.path.join("corrupt"), "").unwrap();
+    assert!(open(&home.path).damage().is_some());
+    EmbeddedStore::verify(&home.path, &options()).unwrap();
+    assert_eq!(open(&home.path).damage(), None);
+}
+
+#[test]
 fn a_message_without_its_body_is_reported_by_listings() {
     let home = closed(options(), |rig, q| {
         rig.put(q);
