@@ -120,6 +120,11 @@ impl Alarms {
         self.listed.contains_key(key)
     }
 
+    /// Returns the description of an alarm, or `None` if the alarm is not active.
+    pub(super) fn detail(&self, key: &(Subject, Alarm)) -> Option<&str> {
+        self.listed.get(key).map(|listed| listed.detail.as_str())
+    }
+
     /// Returns the names of the active alarms about `queue`. The result may be incomplete once the
     /// host has reached its limit of [`MAX_LISTED`] alarms.
     pub(super) fn of_queue(&self, queue: &QueueName) -> impl Iterator<Item = &'static str> {

@@ -20,6 +20,8 @@ impl Manager {
             Command::Queue(name, _) => Some(name),
             _ => return,
         };
+        // A repair or the store's damage mark raises this alarm without a saved one.
+        check_damage_alarm(&mut self.cx, now);
         let Some(queues) = self.cx.alarms.previous_subjects() else {
             return;
         };
@@ -35,21 +37,21 @@ impl Manager {
         }
         let cx = &mut self.cx;
         check_share_alarms(cx, now);
+        // A queue's view includes these alarms about the host.
+        self.checkpoints.check_restarts(cx, &self.stalls, now);
+        let store = &mut self.store_state;
+        store.host_alarms.check(cx, store.stopped, now);
+        if cx.losses.has_database_alarms() {
+            self.databases.sweep(cx, now);
+        }
         if only.is_some() {
             return;
         }
         self.dead_letters.watch(&QueueName::dead_letter());
         self.dead_letters.check(cx, now);
         check_clock_alarm(cx, now);
-        check_damage_alarm(cx, now);
-        self.checkpoints.check_restarts(cx, &self.stalls, now);
-        let store = &mut self.store_state;
-        store.host_alarms.check(cx, store.stopped, now);
         self.channels.sweep(cx);
         self.schedules.check_alarms(cx, now);
         self.targets.sweep(cx, now);
-        if cx.losses.has_database_alarms() {
-            self.databases.sweep(cx, now);
-        }
     }
 }

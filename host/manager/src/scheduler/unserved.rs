@@ -115,9 +115,10 @@ pub(super) fn consumers_text(cx: &Context, entry: &QueueEntry) -> Option<&'stati
     if entry.attributes.process.is_some() || queue.declared.is_none() {
         return None;
     }
+    let has_alarm = cx.alarms.of_queue(name).next().is_some();
     Some(match shared.consumers.count(name) {
         // A work queue can have the same arguments, so a queue with an alarm is not called normal.
-        0 if is_retry_queue(&queue) && cx.alarms.of_queue(name).next().is_some() => {
+        0 if is_retry_queue(&queue) && has_alarm => {
             "no consumer is attached; the queue's messages go to its dead-letter exchange when \
              their x-message-ttl ends"
         }
@@ -125,7 +126,7 @@ pub(super) fn consumers_text(cx: &Context, entry: &QueueEntry) -> Option<&'stati
             "no consumer is attached, which is normal for a retry queue; its messages go to its \
              dead-letter exchange when their x-message-ttl ends"
         }
-        0 if queue.has_dead_letter_exchange() => {
+        0 if queue.has_dead_letter_exchange() && !has_alarm => {
             "no consumer is attached. That is normal for a delay queue, whose messages wait until \
              they expire and then go to its dead-letter exchange. If you do not use this queue to \
              delay messages, start a consumer"

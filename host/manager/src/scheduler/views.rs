@@ -2,6 +2,7 @@
 
 mod explain;
 mod processes;
+mod queue_alarms;
 mod queues;
 mod status;
 

@@ -229,6 +229,7 @@ fn a_quarantined_plugin_rings_until_a_good_version_comes() {
         .unwrap();
     assert_eq!(reported(&mut events), ["quarantined"]);
     assert_eq!(raised(&mut rig), about("quarantined", "q"));
+    assert!(rig.queue("q").alarms.contains(&"quarantined"));
     rig.plugin("q", &[], &[("q", &[])]);
     assert_eq!(reported(&mut events), ["-quarantined"]);
 }

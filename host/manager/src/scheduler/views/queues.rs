@@ -1,6 +1,5 @@
 //! Builds the view of a queue, and pages of the list of queues.
 
-use oncue_core::alarm::Alarm;
 use oncue_core::definition::{Origin, QUEUE_ATTRIBUTES, Rearm};
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
@@ -10,11 +9,11 @@ use oncue_core::trigger::Control;
 
 use super::explain::{reason_code, word};
 use super::origins;
+use super::queue_alarms::queue_alarms;
 use crate::contract::error::ApiError;
 use crate::contract::plugin::consumed_outputs;
 use crate::contract::status::{QueueFilter, QueuePage, QueuePlace, QueueSort, QueueView};
 use crate::queues::ManagerState;
-use crate::scheduler::alarms::Subject;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::declared::warnings::declaration_warnings;
 use crate::scheduler::failure_views::{Urgency, urgency};
@@ -90,12 +89,6 @@ impl Manager {
         let (counted, reason) = (entry.counted(), verdict.reason());
         let queue_state = self.shared.queue_state(&entry.name);
         let oldest = self.shared.store.oldest(&entry.name, 0);
-        let is_damaged = self.shared.store.damaged_messages(&entry.name) > 0;
-        let damage = is_damaged.then_some(Alarm::StoreDamaged.as_str());
-        let target = entry.attributes.target.name_for(&entry.name);
-        let circuit = target.map(|name| (Subject::Target(name), Alarm::CircuitOpen));
-        let circuit = circuit.filter(|key| self.cx.alarms.is_listed(key));
-        let inherited = damage.into_iter().chain(circuit.map(|key| key.1.as_str()));
         let catalog = &self.cx.catalog;
         let unserved = unserved_warning(catalog, entry);
         let unserved_reason = unserved.as_ref().and_then(|_| catalog.unserved(entry));
@@ -123,7 +116,7 @@ impl Manager {
             oldest_message_age: None,
             oldest_message_unread: None,
             stalled_for: stalled_for.filter(|_| !may_wait),
-            alarms: Vec::from_iter(self.cx.alarms.of_queue(&entry.name).chain(inherited)),
+            alarms: queue_alarms(&self.cx, entry),
             next_scheduled: self.schedules.next_here(&self.shared, entry, now),
             warnings: queue_warnings(catalog, entry, unserved),
             unserved: unserved_reason.as_ref().map(reason_code),

@@ -82,3 +82,16 @@ fn a_failing_alarm_handler_shows_in_check_and_in_the_metrics() {
     assert_eq!(rig.queue("mail").alarms, ["queue-dead-letters"]);
     assert_eq!(active(&rig, "queue-dead-letters"), 1);
 }
+
+#[test]
+fn a_queue_lists_the_alarms_of_its_store() {
+    let (mut rig, store) = Rig::faulty();
+    rig.define("q", &[("trigger", "none")]);
+    store.fail_reads(Some(StoreError::Corrupt("an index".to_owned())));
+    rig.advance(STEP);
+    store.fail_reads(None);
+    assert_eq!(rig.queue("q").alarms, ["store-damaged"]);
+    store.set_full(true);
+    rig.settle();
+    assert_eq!(rig.queue("q").alarms, ["store-stopped", "store-damaged"]);
+}

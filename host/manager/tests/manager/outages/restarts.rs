@@ -50,3 +50,11 @@ fn a_long_downtime_ends_a_series_of_restarts() {
     rig.clock.advance(3_600_000);
     assert!(restart(rig, 1, 4).alarm("restart-loop").is_none());
 }
+
+#[test]
+fn a_queue_lists_a_restart_loop_even_before_the_first_sweep() {
+    let mut rig = restart(stalled(), 17, 4);
+    assert!(rig.queue("q").alarms.contains(&"restart-loop"));
+    let mut rig = restart(rig, 1, 0);
+    assert!(rig.queue("q").alarms.contains(&"restart-loop"));
+}
