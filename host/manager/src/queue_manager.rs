@@ -248,7 +248,7 @@ impl Manager {
         recent_losses::restore(&mut manager.cx, &mut manager.stalls, checkpoint.losses);
         manager.checkpoints.restarts = Restarts::after(checkpoint.short_runs, manager.shared.now());
         manager.stalls.resume(&manager.cx);
-        manager.cx.consumed = ConsumedQueues::recover(&recovered);
+        manager.cx.consumed = ConsumedQueues::recover(&recovered, checkpoint.served);
         manager.take_over(&recovered, &suspects, pauses).await?;
         Ok((manager, handle, plugin_commands))
     }

@@ -244,6 +244,7 @@ impl Receiver {
         let taken = subscribers.take_one(shared)?;
         shared.note_poll(&subscribers.queue);
         let Some((held, message)) = taken else {
+            subscribers.queue.note_empty_get(shared.now());
             shared.check_undamaged(queue)?;
             return Ok(None);
         };

@@ -70,6 +70,8 @@ pub struct QueueState {
     /// Whether a client has requested the next message since the host started. Unlike
     /// `last_input_closed`, this does not delay the trigger.
     pub(super) polled: AtomicBool,
+    /// The time of the last `basic.get` that found no message, or zero.
+    last_empty_get: AtomicU64,
 }
 
 /// The fields that change with every message. They are allocated separately to avoid false sharing
@@ -142,6 +144,7 @@ impl QueueState {
             idle: AtomicBool::new(false),
             refused: AtomicBool::new(false),
             polled: AtomicBool::new(false),
+            last_empty_get: AtomicU64::new(0),
         })
     }
 
@@ -220,6 +223,17 @@ impl QueueState {
     /// Returns whether [`super::ManagerState::note_poll`] has been called for the queue.
     pub(crate) fn was_polled(&self) -> bool {
         self.polled.load(Ordering::SeqCst)
+    }
+
+    /// Records that a `basic.get` found no message, which shows that a polling consumer is alive.
+    pub(crate) fn note_empty_get(&self, now: Timestamp) {
+        self.last_empty_get.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Returns the time of the last `basic.get` that found no message.
+    pub(crate) fn last_empty_get(&self) -> Option<Timestamp> {
+        let time = self.last_empty_get.load(Ordering::Relaxed);
+        (time > 0).then_some(Timestamp(time))
     }
 
     /// Returns whether the queue has rejected a put for being full, and resets that flag.

@@ -2,12 +2,13 @@
 //!
 //! It is written at startup, after a jump of the wall clock, at shutdown and once a minute. If the
 //! machine loses power and boots with its clock unset, a message's delay is therefore extended by
-//! at most a minute. A periodic check also writes it early after an alarm was sent to a queue, or
-//! after a new loss.
+//! at most a minute. A periodic check also writes it early after an alarm was sent to a queue,
+//! after a new loss, or after a queue gained its first consumer.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{OwnerId, RecordChange, RecordKind};
 use oncue_store::Recovered;
@@ -40,6 +41,9 @@ pub(crate) struct Checkpoint {
     /// The recent restarts. Absent once the host has run for long enough.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) short_runs: Option<ShortRuns>,
+    /// The queues with a dead-letter exchange whose consumers are expected to return.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) served: Vec<QueueName>,
 }
 
 impl Checkpoint {
@@ -95,6 +99,7 @@ impl Checkpoints {
             alarms: cx.alarms.raised_times(),
             losses: recent_losses::save(cx, now),
             short_runs: self.restarts.save(now),
+            served: cx.consumed.served_queues(&cx.catalog, now),
         };
         row(RecordKind::Host, ROW, &checkpoint)
     }
@@ -121,7 +126,7 @@ impl Checkpoints {
         self.check_restarts(cx, stalls, now);
         // After a crash, the next run has to know which sent alarms are still to be cleared.
         let is_due = now >= cx.alarms.receivers.last_sent.unwrap_or(self.next);
-        if is_due || recent_losses::has_unsaved(cx) {
+        if cx.consumed.take_new_consumer() || is_due || recent_losses::has_unsaved(cx) {
             // The store learns the time only from `claim_due`, which is not otherwise called if no
             // message is due.
             if let Err(error) = cx.shared.store.claim_due(OwnerId(0), now, 0) {

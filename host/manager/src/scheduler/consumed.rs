@@ -1,9 +1,9 @@
 //! Remembers which queues external consumers have used, so that the alarms notice when the
 //! consumers do not return after a restart or a move.
 //!
-//! Each such queue has one row, which is written with the next checkpoint.
+//! Each such queue has one row, which makes a checkpoint due and is written with it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::declared::Declaration;
 use oncue_core::definition::Origin;
@@ -13,6 +13,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::Recovered;
 
+use super::catalog::Catalog;
 use super::rows::{delete_row, host_rows, row};
 use crate::queues::QueueState;
 use crate::queues::declared::is_disposable;
@@ -23,6 +24,19 @@ const ROW_PREFIX: &str = "consumed/";
 /// queue with a dead-letter exchange.
 const CONSUMER_LINGER: Millis = 60_000;
 
+/// The maximum number of served queues that a checkpoint saves.
+const MAX_SAVED: usize = 1_000;
+
+/// The state of the consumer of a queue with a dead-letter exchange.
+#[derive(Default)]
+struct Service {
+    /// When the consumer was last seen working. `None` if it served the queue before the restart
+    /// and has not returned yet.
+    seen: Option<Timestamp>,
+    /// Whether the queue was stalled at the last check.
+    is_stalled: bool,
+}
+
 /// The queues that external consumers have used.
 #[derive(Default)]
 pub(crate) struct ConsumedQueues {
@@ -32,16 +46,39 @@ pub(crate) struct ConsumedQueues {
     /// The queues with a dead-letter exchange that have a working consumer, or had one when their
     /// stall began. The stored mark does not show this, because a single get by an operator sets it
     /// for good.
-    served: BTreeSet<QueueName>,
+    served: BTreeMap<QueueName, Service>,
+    /// Whether a queue was added to `unsaved` or `served` since the last sweep.
+    has_new_consumer: bool,
 }
 
 impl ConsumedQueues {
-    pub(crate) fn recover(recovered: &Recovered) -> Self {
+    /// Loads the stored marks. `served` is the previous run's [`Self::served_queues`].
+    pub(crate) fn recover(recovered: &Recovered, served: Vec<QueueName>) -> Self {
         let rows = host_rows::<QueueName>(recovered, ROW_PREFIX);
+        let known: BTreeSet<QueueName> = rows.map(|(queue, _, _)| queue).collect();
+        // A queue without a mark was deleted after the checkpoint, or is short-lived.
+        let served = served.into_iter().filter(|queue| known.contains(queue));
+        let served = served.map(|queue| (queue, Service::default())).collect();
         Self {
-            known: rows.map(|(queue, _, _)| queue).collect(),
+            known,
+            served,
             ..Self::default()
         }
+    }
+
+    /// Returns the queues with a dead-letter exchange whose consumers are expected to return after
+    /// a restart.
+    pub(super) fn served_queues(&self, catalog: &Catalog, now: Timestamp) -> Vec<QueueName> {
+        let served = self.served.iter().filter(|(queue, service)| {
+            let state = catalog.shared.queue_state(queue);
+            let found = catalog.queues.get(queue).zip(state);
+            self.known.contains(*queue)
+                && found.is_some_and(|(entry, state)| {
+                    self.is_served(entry, &state, service.is_stalled, now)
+                })
+        });
+        let names = served.map(|(queue, _)| queue.clone());
+        names.take(MAX_SAVED).collect()
     }
 
     /// Returns whether a consumer has ever read or subscribed to the queue.
@@ -58,16 +95,28 @@ impl ConsumedQueues {
         declaration.is_some_and(|it| it.arguments.discards_waiting_messages())
             && entry.attributes.process.is_none()
             && match declaration.is_some_and(is_retry_queue) {
-                true => !self.served.contains(&entry.name),
+                true => !self.served.contains_key(&entry.name),
                 false => entry.counts.leased == 0 && !self.contains(entry),
             }
             && entry.definition.origin("alarm-oldest") == Origin::Default
     }
 
     /// Returns whether a queue with a dead-letter exchange has a working consumer, or had one when
-    /// its stall began.
-    pub(super) fn is_served(&self, entry: &QueueEntry, is_stalled: bool, now: Timestamp) -> bool {
-        self.served.contains(&entry.name) && (is_stalled || is_in_use(entry, now))
+    /// its stall began or the host stopped.
+    pub(super) fn is_served(
+        &self,
+        entry: &QueueEntry,
+        state: &QueueState,
+        is_stalled: bool,
+        now: Timestamp,
+    ) -> bool {
+        let is_recent = |time: Timestamp| now.since(time) < CONSUMER_LINGER;
+        self.served.get(&entry.name).is_some_and(|service| {
+            is_stalled
+                || service.seen.is_none_or(is_recent)
+                || state.last_empty_get().is_some_and(is_recent)
+                || is_in_use(entry, now)
+        })
     }
 
     /// Updates whether a queue with a dead-letter exchange is served. Set `is_working` if a
@@ -75,14 +124,24 @@ impl ConsumedQueues {
     pub(super) fn observe_service(
         &mut self,
         entry: &QueueEntry,
+        state: &QueueState,
         is_working: bool,
         is_stalled: bool,
         now: Timestamp,
     ) {
-        if is_working && is_in_use(entry, now) {
-            self.served.insert(entry.name.clone());
-        } else if !self.is_served(entry, is_stalled, now) {
+        // A get that does not wait leaves the queue unused, although it may be a polling consumer.
+        if is_working && (is_in_use(entry, now) || state.was_polled()) {
+            let seen = Some(now);
+            let service = Service { seen, is_stalled };
+            let is_new = self.served.insert(entry.name.clone(), service).is_none();
+            let is_retried = state
+                .declaration()
+                .is_some_and(|it| is_retry_queue(it) && !is_disposable(it));
+            self.has_new_consumer |= is_new && is_retried;
+        } else if !self.is_served(entry, state, is_stalled, now) {
             self.served.remove(&entry.name);
+        } else if let Some(service) = self.served.get_mut(&entry.name) {
+            service.is_stalled = is_stalled;
         }
     }
 
@@ -96,6 +155,7 @@ impl ConsumedQueues {
             let disposable = state.declaration().filter(|it| is_disposable(it));
             if disposable.is_none() {
                 self.unsaved.insert(entry.name.clone());
+                self.has_new_consumer = true;
             }
             // A non-durable queue needs no stored mark, but may be a work queue until the restart.
             if disposable.is_none_or(|it| !it.auto_delete && it.arguments.expires.is_none()) {
@@ -108,6 +168,11 @@ impl ConsumedQueues {
     /// must already have saved that fact in the store.
     pub(super) fn insert_saved(&mut self, queue: Option<QueueName>) {
         self.known.extend(queue);
+    }
+
+    /// Returns whether a queue has gained a consumer since the last call.
+    pub(super) fn take_new_consumer(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_consumer)
     }
 
     /// Returns store writes that save the newly found queues that have had a consumer.

@@ -85,7 +85,7 @@ impl Stalls {
                 let is_working = has_working_consumer(cx, state, has_succeeded);
                 let is_stalled = !has_succeeded && self.by_queue.contains_key(queue);
                 cx.consumed
-                    .observe_service(entry, is_working, is_stalled, now);
+                    .observe_service(entry, state, is_working, is_stalled, now);
             }
         }
         let Some(entry) = entry.filter(|_| !has_succeeded) else {
@@ -286,14 +286,13 @@ fn may_be_drained(cx: &Context, entry: &QueueEntry, state: &QueueState) -> bool 
 fn is_delay_queue(cx: &Context, entry: &QueueEntry, is_stalled: bool) -> bool {
     // A queue qualifies if it has a dead-letter exchange and no handler, and an operator has not
     // paused or disabled it. It must also have no working consumer.
-    let is_served = || {
+    let is_served = |state: &QueueState| {
         cx.shared.consumers.count(&entry.name) > 0
-            || cx.consumed.is_served(entry, is_stalled, cx.shared.now())
+            || (cx.consumed).is_served(entry, state, is_stalled, cx.shared.now())
     };
     let state = cx.shared.queue_state(&entry.name);
     entry.attributes.process.is_none()
-        && state.is_some_and(|it| it.has_dead_letter_exchange())
-        && !is_served()
+        && state.is_some_and(|it| it.has_dead_letter_exchange() && !is_served(&it))
         && !is_stopped(&cx.catalog.facts(entry))
 }
 

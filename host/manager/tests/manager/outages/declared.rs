@@ -2,7 +2,7 @@
 
 use oncue_core::declared::ArgumentValue::{self, Integer, Text};
 use oncue_manager::ManagerConfig;
-use oncue_manager::contract::consumer::{Ending, Subscribe};
+use oncue_manager::contract::consumer::{Ending, Outcome, Subscribe};
 use oncue_manager::contract::port::PutOptions;
 
 use super::consumers::{consume, get};
@@ -10,7 +10,7 @@ use super::{STEPS, pass};
 use crate::declared::declare;
 use crate::logged::logged;
 use crate::rig::Rig;
-use crate::subscriptions::open;
+use crate::subscriptions::{deliveries, open};
 use crate::values::name;
 
 type Arguments<'a> = &'a [(&'a str, ArgumentValue<'a>)];
@@ -137,4 +137,77 @@ fn an_explicit_age_limit_applies_to_a_buffer() {
     rig.define("q", &[("alarm-oldest", "1m")]);
     keep_putting(&mut rig);
     assert!(rig.alarm("oldest-waiting").is_some());
+}
+
+#[test]
+fn restarts_do_not_forget_the_working_consumer_of_a_retry_queue() {
+    let mut rig = declared(DISCARDING[3]);
+    let mut receiver = open(&mut rig);
+    receiver.subscribe(Subscribe::new(name("q"), 0)).unwrap();
+    pass(&mut rig, STEPS, &mut |_| {});
+    receiver.close(Ending::Lost);
+    for _ in 0..2 {
+        rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        pass(&mut rig, STEPS, &mut |_| {});
+    }
+    keep_putting(&mut rig);
+    assert!(rig.alarm("no-progress").is_some());
+}
+
+#[test]
+fn a_restart_raises_no_alarm_for_a_delay_queue_even_if_it_was_inspected_earlier() {
+    let mut unread = declared(DISCARDING[3]);
+    keep_putting(&mut unread);
+    let unread = unread.reopen(ManagerConfig::default(), Vec::new());
+    for mut rig in [unread, restarted_without_consumer(DISCARDING[3])] {
+        keep_putting(&mut rig);
+        assert_eq!(rig.queue("q").alarms, [""; 0]);
+    }
+}
+
+#[test]
+fn a_queue_with_an_alarm_is_not_called_a_normal_delay_queue() {
+    let mut rig = declared(&DISCARDING[3][1..]);
+    rig.put("q", "first");
+    consume(&mut rig);
+    keep_putting(&mut rig);
+    assert_ne!(rig.queue("q").alarms, [""; 0]);
+    let sentence = rig.explain("q").sentence;
+    assert!(sentence.contains("no consumer is attached"), "{sentence}");
+    assert!(!sentence.contains("normal"), "{sentence}");
+}
+
+#[test]
+fn a_retry_queue_raises_an_alarm_when_its_polling_consumer_is_gone() {
+    for empty_polls in [0, STEPS] {
+        let mut rig = declared(DISCARDING[3]);
+        let mut receiver = open(&mut rig);
+        rig.put("q", "first");
+        assert!(receiver.get(&name("q"), false).unwrap().is_some());
+        receiver.settle(0, true, Outcome::Ack).unwrap();
+        assert!(rig.ask(receiver.commit_routed(Vec::new(), None)).is_ok());
+        deliveries(&mut rig, &mut receiver);
+        pass(&mut rig, 2, &mut |_| {});
+        pass(&mut rig, empty_polls, &mut |_| {
+            assert!(receiver.get(&name("q"), true).unwrap().is_none());
+        });
+        assert!(rig.alarm("no-progress").is_none());
+        keep_putting(&mut rig);
+        assert!(rig.alarm("no-progress").is_some(), "{empty_polls}");
+    }
+}
+
+#[test]
+fn a_crash_soon_after_the_first_consumer_does_not_forget_it() {
+    for arguments in [&[], DISCARDING[3]] {
+        let mut rig = declared(arguments);
+        pass(&mut rig, 1, &mut |_| {});
+        let mut receiver = open(&mut rig);
+        receiver.subscribe(Subscribe::new(name("q"), 0)).unwrap();
+        pass(&mut rig, 2, &mut |_| {});
+        receiver.close(Ending::Lost);
+        let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        keep_putting(&mut rig);
+        assert_ne!(rig.queue("q").alarms, [""; 0], "{arguments:?}");
+    }
 }
