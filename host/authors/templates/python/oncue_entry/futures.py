@@ -9,7 +9,7 @@ import concurrent.futures
 import gc
 import sys
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from functools import wraps
 from types import FrameType
 from typing import Any
@@ -50,8 +50,8 @@ def _stays_unretrieved(future: Any, caller: FrameType) -> bool:
                 return True
             unfinished.log_discarded(future._exception, "gather() already raised one of this class")
         case "asyncio.tasks", "_done_callback" if caller.f_locals["return_exceptions"]:
-            # A cancelled `gather` collects the exceptions, but never returns them.
-            return bool(caller.f_locals["outer"]._cancel_requested)
+            # The exception is retrieved when the result of `gather` is read.
+            return True
         case "asyncio.tasks", "_on_completion":
             # `wait` only checks for FIRST_EXCEPTION.
             return True
@@ -89,6 +89,21 @@ def _track_failure(original: _Method) -> _Method:
     return set_exception
 
 
+def _read_gathered(self: Any) -> Any:
+    """Returns the result of a `gather`, and so retrieves the exceptions that it collected."""
+    results = asyncio.Future.result(self)
+    for child in self._children:
+        if not child.cancelled():
+            child.exception()
+    return results
+
+
+def _await_gathered(self: Any) -> Generator[Any, None, Any]:
+    # The inherited method does not call an overridden `result`.
+    yield from asyncio.Future.__await__(self)
+    return self.result()
+
+
 def _wrap(kind: type, name: str, track: Callable[[_Method], _Method]) -> None:
     """Wraps a method if the class itself defines it."""
     # The C classes refuse `setattr`, so this writes to the dictionary behind the read-only view.
@@ -105,6 +120,9 @@ def install() -> None:
         _wrap(kind, "exception", _track_exception)
         _wrap(kind, "cancel", _track_cancel)
     _wrap(python_future, "set_exception", _track_failure)
+    gathering = tasks["_GatheringFuture"]
+    gathering.result = _read_gathered
+    gathering.__await__ = gathering.__iter__ = _await_gathered
     # The interpreter's method cache does not notice a direct write to a class's dictionary.
     (vars(sys).get("_clear_internal_caches") or sys._clear_type_cache)()
     # A cancelled `shield` would report its task's exception even if the handler awaits that task.
