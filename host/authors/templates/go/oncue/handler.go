@@ -18,7 +18,10 @@ import (
 	"oncue/internal/abi"
 )
 
-var handler func(*Message) error
+var (
+	handler    func(*Message) error
+	hasRunMain bool
+)
 
 // Handle names the function that handles each message. Call it once, from main, which runs before
 // an instance's first message.
@@ -98,7 +101,8 @@ func runMain()
 //go:wasmexport oncue:handler/on-message@0.1.0#handle
 func onMessage(handle uint32) (address uint32) {
 	abi.HandlerCalls++
-	if handler == nil {
+	if !hasRunMain {
+		hasRunMain = true
 		runMain()
 		noteBackgroundTimers()
 	}
