@@ -180,6 +180,12 @@ impl<'a> Evidence<'a> {
             .map(|entry| &entry.call)
     }
 
+    /// Returns the last call that sends unrecorded data and received a recorded result.
+    pub(super) fn last_request(&self) -> Option<&Call> {
+        let calls = self.used().map(|entry| &entry.call);
+        calls.filter(|call| payload(call).is_some()).last()
+    }
+
     fn used(&self) -> impl Iterator<Item = &Entry> {
         let indexes = self.order.iter().flatten();
         indexes.filter_map(|index| self.recorded.get(*index))
@@ -282,6 +288,14 @@ mod tests {
         assert!(doubt(&get).is_none());
         get.empty_wait = Some(recorded[0].call.clone());
         assert!(matches!(doubt(&get), Some(Doubt::Assumed(_))));
+    }
+
+    #[test]
+    fn a_failure_after_a_successful_reply_is_conditional() {
+        let recorded = [post("/a", Answer::Done)];
+        assert!(doubt(&evidence(&recorded, &[])).is_none());
+        let used = evidence(&recorded, &[Some(0)]);
+        assert!(matches!(doubt(&used), Some(Doubt::Assumed(_))));
     }
 
     #[test]

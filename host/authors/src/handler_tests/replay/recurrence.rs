@@ -1,7 +1,7 @@
 //! Checks whether the failure of a changed handler proves that the failure would recur on a host.
 //!
-//! A replay returns a recorded error whatever the handler sends, because a recording has no
-//! payloads. A change that corrects the payload therefore still receives the error.
+//! A replay returns a recorded result whatever the handler sends, because a recording has no
+//! payloads. A change that corrects the payload therefore still receives the old error or reply.
 
 use oncue_core::code::Code;
 use oncue_manager::contract::port::PortError;
@@ -14,18 +14,19 @@ use super::evidence::Evidence;
 pub(super) enum Doubt {
     /// The recorded error belongs to another message, so the call's result is unknown.
     Unrecorded(String),
-    /// The recorded error applies only if the handler still sends the data that caused it, or
+    /// The recorded result applies only if the handler still sends the data that caused it, or
     /// does not wait longer than the version that failed.
     Assumed(String),
 }
 
-/// Returns the strongest doubt about the recorded errors that a changed handler received.
+/// Returns the strongest doubt about the recorded results that a changed handler received.
 pub(super) fn doubt(evidence: &Evidence<'_>) -> Option<Doubt> {
     let puts = &evidence.refused_puts;
     puts.iter()
         .find_map(within_limit)
         .or_else(|| unrecorded_data(evidence))
         .or_else(|| evidence.empty_wait.as_ref().map(unrecorded_wait))
+        .or_else(|| evidence.last_request().map(recorded_reply))
 }
 
 /// Returns a doubt if a recorded error may depend on the data that the handler sent.
@@ -38,6 +39,16 @@ fn unrecorded_data(evidence: &Evidence<'_>) -> Option<Doubt> {
          recorded; if this change corrects the body, options, headers or parameters, the call \
          may succeed on a host, so test the change with \"oncue dev\""
     )))
+}
+
+/// Returns the doubt about a successful call, whose reply can report an error that the request
+/// caused.
+fn recorded_reply(call: &Call) -> Doubt {
+    Doubt::Assumed(format!(
+        "a call ({call}) received its recorded reply, but what the handler sent is not recorded; \
+         if this change corrects the body, headers or parameters, the call may get another reply \
+         on a host, so test the change with \"oncue dev\""
+    ))
 }
 
 /// Returns the doubt about a get that asked to wait and received a recorded empty result.
