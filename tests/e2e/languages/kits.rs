@@ -207,6 +207,7 @@ fn the_go_kit_does_a_handlers_usual_work() {
     });
     kit.puts("zone", "Asia/Kolkata", "05:30");
     kit.fails("unread", "abc", "a *strings.Reader is not a body");
+    kit.fails("unexported", "abc", "its JSON form is {}");
     kit.fails("add", "[]", "rejected: the body is not the expected JSON");
     assert_eq!(kit.wrong("churn", "abc", json!([])), json!([]));
     for case in [

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -107,9 +108,23 @@ func encode(queue string, value any, options *Options) (body []byte, err error) 
 		if body, err = json.Marshal(value); err != nil {
 			return nil, fmt.Errorf("put to %q: %w", queue, err)
 		}
+		if string(body) == "{}" && hasOnlyUnexportedFields(value) {
+			return nil, fmt.Errorf("a %T is not a body, because its JSON form is {}; "+
+				"export its fields, or put its text", value)
+		}
 		options.ContentType = cmp.Or(options.ContentType, "application/json")
 	}
 	return body, nil
+}
+
+// hasOnlyUnexportedFields reports whether value is a struct whose contents JSON leaves out.
+func hasOnlyUnexportedFields(value any) bool {
+	if _, hasOwnForm := value.(json.Marshaler); hasOwnForm {
+		return false
+	}
+	held := reflect.Indirect(reflect.ValueOf(value))
+	return held.Kind() == reflect.Struct && !held.IsZero() &&
+		!slices.ContainsFunc(reflect.VisibleFields(held.Type()), reflect.StructField.IsExported)
 }
 
 func putThrough(
