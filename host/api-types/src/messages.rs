@@ -160,6 +160,28 @@ api_types! {
         /// back to the original queue) skips such a message.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         pub resent: bool,
+        /// The message's first failure, if it has since failed again on a backout queue.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub first: Option<Box<FirstFailureJson>> as Option<FirstFailureJson>,
+    }
+
+    /// The first failure of a dead letter that has failed again on another queue.
+    pub struct FirstFailureJson as FirstFailure {
+        /// The reason for dead-lettering, with the same values as in a dead-letter record.
+        pub reason: &'static str as String,
+        /// How the last attempt ended. Set only if `reason` is `backout`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub outcome: Option<&'static str> as Option<String>,
+        /// The queue on which the message first failed.
+        pub queue: String,
+        /// The process definition whose handler failed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub process: Option<String>,
+        /// The number of failed attempts.
+        pub attempts: u32,
+        /// The id of the last task that failed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub task: Option<String>,
     }
 
     /// One page of a queue's messages, without their bodies.
@@ -247,6 +269,22 @@ impl From<&DeadLetter> for DeadLetterJson {
             time: record.time.0,
             expired: record.expired,
             resent: record.resent,
+            first: record.first.as_deref().map(|it| Box::new(it.into())),
+        }
+    }
+}
+
+impl From<&DeadLetter> for FirstFailureJson {
+    fn from(record: &DeadLetter) -> Self {
+        // The error message is omitted, because only that of the latest failure is redacted.
+        let (reason, outcome) = record.reason.words();
+        Self {
+            reason,
+            outcome,
+            queue: record.queue.to_string(),
+            process: record.process.clone(),
+            attempts: record.attempts,
+            task: record.task.clone(),
         }
     }
 }

@@ -311,8 +311,10 @@ impl DeadLetter {
 
     /// Hides queue names in the error message and the log, unless `is_visible` returns true for
     /// them. The queue that the dead letter came from keeps its name, but not its depth and limits.
+    /// A first failure on a hidden queue is removed.
     #[cold]
     pub fn hide_queues(&mut self, is_visible: &dyn Fn(&QueueName) -> bool) {
+        self.first.take_if(|first| !is_visible(&first.queue));
         let source = &self.queue;
         for text in std::iter::once(&mut self.detail).chain(&mut self.log_tail) {
             *text = crate::redact::dead_letter_text(text, source, is_visible);

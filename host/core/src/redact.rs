@@ -142,7 +142,9 @@ mod tests {
             let (reason, now) = (DeadLetterReason::Undeliverable, crate::time::Timestamp(0));
             let queue = QueueName::new("b").expect("a name");
             let mut record = DeadLetter::of_channel(reason, queue, text.to_owned(), now);
+            record.first = Some(Box::new(DeadLetter::clone(&record)));
             record.hide_queues(&|_| is_visible);
+            assert_eq!(record.first.is_some(), is_visible);
             record.detail.clone()
         };
         assert_eq!(shown(true), text);

@@ -5,6 +5,7 @@ mod checks;
 mod dead_letters;
 mod definitions;
 mod hints;
+mod imported_order;
 mod json_output;
 mod logs;
 mod mqsc;

@@ -1,9 +1,9 @@
-//! Seeded random sequences of failures, resends, imports and redrives of one message group.
+//! Seeded random sequences of puts, leases, failures, resends, imports and redrives of one group.
 //!
 //! Each message has its true position in `group-sequence`, which the host copies but ignores.
 
 use oncue_core::message::{MessageId, Sequence};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::resent_order::{reimport, settle_next};
 use super::{done, with_queues};
@@ -62,13 +62,17 @@ fn disturb(host: &Host, random: &mut fastrand::Rng) {
     let Some(message) = random.choice(host.browse(queue)) else {
         return;
     };
+    if message["state"] == "leased" {
+        return;
+    }
     let id = id_of(&message);
-    // An export keeps only the latest failure and the latest id.
-    let is_exportable = message["dead-letter"]["queue"] == "q"
-        && message["properties"]["oncue-imported-from"].is_null();
     match random.u8(..3) {
-        0 if queue != "q" && is_exportable => {
-            reimport(host, queue, id, QUEUES[random.usize(..QUEUES.len())]);
+        0 if queue != "q" => {
+            let to = match message["dead-letter"]["queue"] == "q" {
+                true => QUEUES[random.usize(..QUEUES.len())],
+                false => DEAD,
+            };
+            reimport(host, queue, id, to);
         }
         1 if queue != "q" => redrive(host, &[id]),
         _ => {
@@ -78,6 +82,22 @@ fn disturb(host: &Host, random: &mut fastrand::Rng) {
     }
 }
 
+/// Puts `count` messages in one unit of work, so that they share a put time.
+pub(super) fn put_batch(host: &Host, first_position: u32, count: u32) {
+    let puts = Vec::from_iter((first_position..first_position + count).map(|position| {
+        let body = position.to_string();
+        json!({ "queue": "q", "body": body, "group": "g", "group-sequence": position })
+    }));
+    let unit = json!({ "puts": puts });
+    host.send_json("POST", "/v1/units", &unit).expect(201);
+}
+
+/// Leases the next message of `q`, and returns the lease.
+pub(super) fn lease_next(host: &Host) -> String {
+    let got = host.post("/v1/queues/q/get?lease=1h", &[]).expect(200);
+    got.header("oncue-lease").expect("a lease").to_owned()
+}
+
 #[test]
 fn a_redrive_without_ids_never_reorders_a_group() {
     let mut moved = 0;
@@ -85,20 +105,24 @@ fn a_redrive_without_ids_never_reorders_a_group() {
         let (_home, host) = with_queues();
         done(&host, &["queue", "alter", "q", "backout-queue=r"]);
         let mut random = fastrand::Rng::with_seed(seed);
-        let settle = |queue: &str, verb: &str| {
-            if !host.browse(queue).is_empty() {
-                settle_next(&host, queue, verb);
-            }
-        };
+        let mut held: Option<String> = None;
         for step in 1..=50_u32 {
-            match random.u8(..16) {
-                0..3 => {
-                    let position = format!("--group-sequence={step}");
-                    done(&host, &["put", "q", "m", "--group", "g", &position]);
+            let has_message = !host.browse("q").is_empty();
+            match random.u8(..18) {
+                0..2 => put_batch(&host, step * 10, random.u32(1..4)),
+                action @ 2..9 if has_message => {
+                    let lease = held.take().unwrap_or_else(|| lease_next(&host));
+                    let verb = if action == 2 { "ack" } else { "nack" };
+                    host.post(&format!("/v1/leases/{lease}/{verb}"), &[])
+                        .expect(204);
                 }
-                3..8 => settle("q", "nack"),
-                8 => settle("r", "nack"),
-                9 => settle("q", "ack"),
+                9 if !host.browse("r").is_empty() => settle_next(&host, "r", "nack"),
+                13 if has_message => match held.take() {
+                    Some(lease) => {
+                        done(&host, &["lease", "return", &lease]);
+                    }
+                    None => held = Some(lease_next(&host)),
+                },
                 10..13 => disturb(&host, &mut random),
                 _ => {
                     let selection = SELECTIONS[random.usize(..SELECTIONS.len())];

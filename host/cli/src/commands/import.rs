@@ -24,6 +24,16 @@ const NEW_IDS: &str = "the imported messages have new ids, so a handler treats t
     messages. If you redrive them, the handler may repeat requests that it already sent for the \
     originals";
 
+const NEW_IDS_DELIVERED: &str = "the imported messages have new ids, so a handler treats them as \
+    new messages. It may repeat requests that it already sent for the originals";
+
+const CHECK_FIRST: &str =
+    "Check the source, backout and dead-letter queues for duplicates before you redrive";
+
+const CHECK_NOW: &str = "Messages that were imported to the queue where they failed are delivered \
+    without a redrive, so they may already have been handled. Check the source, backout and \
+    dead-letter queues for their originals, and do not redrive those";
+
 const OUT_OF_ORDER: &str = "warning: messages that are imported to the queue where they failed do \
     not regain their positions in their groups, so they can be handled out of order. They go \
     behind the waiting messages of their groups, and do not wait for other dead letters";
@@ -50,6 +60,8 @@ struct Importer<'a> {
     batch_limit: BatchLimit,
     /// Whether a grouped message may have been imported to the queue where it failed.
     may_reorder: bool,
+    /// Whether any message may have been imported to the queue where it failed.
+    may_deliver: bool,
 }
 
 pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
@@ -63,6 +75,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         totals: Imported::default(),
         batch_limit: BatchLimit::default(),
         may_reorder: false,
+        may_deliver: false,
     };
     let ended = importer.read();
     let Imported {
@@ -72,11 +85,14 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         expired,
         unchecked,
     } = importer.totals;
+    let (advice, new_ids) = match importer.may_deliver {
+        true => (CHECK_NOW, NEW_IDS_DELIVERED),
+        false => (CHECK_FIRST, NEW_IDS),
+    };
     if let Some(unchecked) = unchecked {
         context.screen.warn_incomplete(&format!(
             "{letters} may duplicate messages that are still on the host. The duplicate check was \
-             incomplete, because your token lacks the browse right on some queues. Check the \
-             source, backout and dead-letter queues for duplicates before you redrive",
+             incomplete, because your token lacks the browse right on some queues. {advice}",
             letters = number_of(unchecked, "imported dead letter")
         ));
     }
@@ -105,7 +121,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
     let queue = &args.holder.queue;
     done(context, &json, &format!("queue \"{queue}\": {said}"))?;
     if imported > 0 {
-        context.screen.say(NEW_IDS);
+        context.screen.say(new_ids);
     }
     report_skipped(context, &importer.totals);
     Ok(())
@@ -279,8 +295,12 @@ impl Importer<'_> {
         let part = part.map_err(|failure| by_lines(failure, lines))?;
         self.confirmed_line = self.sent_line;
         let queue = self.args.holder.queue.as_str();
-        let rejoins = |it: &Value| it["group"].is_string() && it["dead-letter"]["queue"] == queue;
-        self.may_reorder |= part.imported > 0 && letters.iter().any(rejoins);
+        for letter in letters {
+            if part.imported > 0 && letter["dead-letter"]["queue"] == queue {
+                self.may_deliver = true;
+                self.may_reorder |= letter["group"].is_string();
+            }
+        }
         let totals = &mut self.totals;
         totals.imported = totals.imported.saturating_add(part.imported);
         totals.present = totals.present.saturating_add(part.present);

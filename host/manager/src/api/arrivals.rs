@@ -16,6 +16,7 @@ use oncue_core::unit_of_work::{PendingPut, Put};
 use oncue_store::{CommitError, StoreError};
 
 use super::messages::check_takes;
+use super::original_put::FirstId;
 use super::overflow::Overflowing;
 use super::salvage::{Salvaged, salvage};
 use crate::contract::channel::SenderRights;
@@ -111,6 +112,10 @@ impl<'a> Arrivals<'a> {
             self.check_no_return(&carried.to)?;
             let (mut put, faults) = self.put_of(carried)?;
             self.mark_request(&mut put, carried.is_stray);
+            if carried.is_stray || carried.dead_letter.is_some() {
+                // The message already had a position in its group, which `carried.id` may not show.
+                FirstId::Unknown.store(&mut put.header);
+            }
             match self.direct(&mut put, carried.is_stray, faults) {
                 Ok(()) => {}
                 Err(Obstacle::Repeat) => continue,

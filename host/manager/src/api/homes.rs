@@ -15,6 +15,7 @@ use oncue_core::unit_of_work::{Adopted, Past, Unit, UsedKey};
 
 use super::arrivals::Arrivals;
 use super::handle::Homes;
+use super::original_put::FirstId;
 use crate::contract::channel::SenderRights;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
@@ -328,6 +329,8 @@ impl Homes<'_> {
             arrivals.check_reply_to(&put)?;
             put.queue = queue.clone();
             put.header.put_by = moved.put_by.filter(|name| name.len() <= MAX_TEXT);
+            let first = FirstId::of(moved.message.id, &moved.message.properties);
+            first.with_inexact_time().store(&mut put.header);
             adopted.pasts.push(Past {
                 attempts: Attempts {
                     backout_count: moved.backout_count,

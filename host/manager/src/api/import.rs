@@ -15,6 +15,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use sha2::{Digest as _, Sha256};
 
 use super::handle::DeadLetters;
+use super::original_put::{FIRST_ID, FirstId};
 use super::resend::resend_target;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
@@ -94,7 +95,7 @@ impl DeadLetters<'_> {
             _ => label,
         };
         let mut counts = Imported::default();
-        let (mut puts, mut new) = (Vec::new(), Vec::new());
+        let (mut puts, mut new, mut first_ids) = (Vec::new(), Vec::new(), Vec::new());
         let backout_queues = self.backout_queues();
         for mut letter in letters {
             self.check_holder(queue, &letter.record.queue)?;
@@ -112,7 +113,9 @@ impl DeadLetters<'_> {
             } else {
                 self.check_no_second_commit(queue, &letter)?;
                 let mut options = std::mem::take(&mut letter.options);
-                options.properties.retain(|(name, _)| name != IMPORTED_FROM);
+                first_ids.push(FirstId::of(letter.id, &options.properties));
+                let properties = &mut options.properties;
+                properties.retain(|(name, _)| name != IMPORTED_FROM && name != FIRST_ID);
                 puts.push(PutRequest {
                     queue: queue.clone(),
                     body: letter.body.clone(),
@@ -123,10 +126,10 @@ impl DeadLetters<'_> {
             self.handle.give_way().await?;
         }
         self.check_import_room(&state, &new, label)?;
-        let mut new = new.into_iter();
+        let mut new = new.into_iter().zip(first_ids);
         let restore = |put: &mut Put, _: &mut Unit| {
-            if let Some(letter) = new.next() {
-                self.restore_letter(put, letter, label);
+            if let Some((letter, first_id)) = new.next() {
+                self.restore_letter(put, letter, first_id, label);
             }
         };
         let answers = self.handle.put_amended(puts, putter, restore).await?;
@@ -300,7 +303,7 @@ impl DeadLetters<'_> {
     ///
     /// `label` identifies the import. It becomes part of the put's idempotency key, so that
     /// repeating the import creates no duplicate.
-    fn restore_letter(self, put: &mut Put, letter: ExportedLetter, label: &str) {
+    fn restore_letter(self, put: &mut Put, letter: ExportedLetter, first_id: FirstId, label: &str) {
         let (now, skew) = (put.header.put_time, self.shared.time.skew());
         let past = |time| skew.to_steady(time).min(now);
         put.key = Some(IdempotencyKey {
@@ -319,15 +322,31 @@ impl DeadLetters<'_> {
         header
             .properties
             .push((IMPORTED_FROM.to_owned(), letter.id.to_string()));
+        if letter
+            .put_time
+            .is_none_or(|time| skew.to_steady(time) > now)
+        {
+            first_id.with_inexact_time().store(header);
+        } else if first_id != FirstId::Current(letter.id) {
+            // After a first import, `IMPORTED_FROM` already has the first id.
+            first_id.store(header);
+        }
         let is_from_here = letter.id.origin == header.id.origin;
-        // A redrive recognizes a doubtful database transaction by its task.
-        let is_in_doubt = letter.record.reason == DeadLetterReason::InDoubt;
-        put.dead_letter = Some(Box::new(DeadLetter {
-            time: past(letter.record.time),
-            // A task id from another host would refer to an unrelated task here.
-            task: letter.record.task.filter(|_| is_from_here || is_in_doubt),
-            ..letter.record
-        }));
+        let localize = |record: &mut DeadLetter| {
+            record.time = past(record.time);
+            // A task id from another host would refer to an unrelated task here. It is kept only
+            // because a redrive recognizes a doubtful database transaction by its task.
+            if !is_from_here && record.reason != DeadLetterReason::InDoubt {
+                record.task = None;
+            }
+        };
+        let mut record = Box::new(letter.record);
+        localize(&mut record);
+        if let Some(mut first) = record.first.take() {
+            localize(&mut first);
+            record.inherit(&first);
+        }
+        put.dead_letter = Some(record);
     }
 }
 

@@ -14,6 +14,7 @@ use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 use super::handle::{Messages, stopping};
 use super::import::IMPORTED_FROM;
 use super::messages::{ClaimedMessages, in_use, is_in_flight};
+use super::original_put::FIRST_ID;
 use crate::contract::amqp::{own_expiry, resent};
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::scope_to_original;
@@ -87,7 +88,7 @@ fn edited(mut original: Header, options: PutOptions, unset: &[String]) -> PutOpt
     let amqp = original.amqp.map(|it| resent(&it, &options, unset));
     let mut properties = original.properties;
     properties.retain(|(name, _)| {
-        ![RESENT_FROM, IMPORTED_FROM, REPORT_EXPIRY].contains(&name.as_str())
+        ![RESENT_FROM, IMPORTED_FROM, FIRST_ID, REPORT_EXPIRY].contains(&name.as_str())
             && !unset.contains(name)
             && options.properties.iter().all(|(given, _)| given != name)
     });

@@ -79,7 +79,11 @@ const RECORD_FIELDS: &[&str] = &[
     "time",
     "expired",
     "resent",
+    "first",
 ];
+
+const FIRST_FAILURE_FIELDS: &[&str] =
+    &["reason", "outcome", "queue", "process", "attempts", "task"];
 
 /// A request to import exported dead letters.
 #[derive(ToSchema)]
@@ -247,6 +251,17 @@ fn message_id(raw: &Raw) -> Result<MessageId, String> {
     id.map_err(|_error| format!("is {}; use 24 hexadecimal digits", shown(raw)))
 }
 
+/// Reads the field `first` of a dead-letter record.
+fn first_failure(fields: &mut Reader<'_, '_>) -> Option<Box<DeadLetter>> {
+    let raw = fields.optional("first", Ok)?;
+    let path = join(fields.path, "first");
+    let first = record(Reader::new(raw, FIRST_FAILURE_FIELDS, &path, fields.faults))?;
+    Some(Box::new(DeadLetter {
+        detail: "the error message of this failure was not exported".to_owned(),
+        ..first
+    }))
+}
+
 fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {
     use DeadLetterReason::{Backout, Consumer, Deferred, HopLimit, Rejected};
     let reasons = [
@@ -280,7 +295,7 @@ fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {
         time: fields.time("time").unwrap_or(Timestamp(u64::MAX)),
         expired: fields.optional("expired", super::fields::boolean) == Some(true),
         resent: fields.optional("resent", super::fields::boolean) == Some(true),
-        first: None,
+        first: first_failure(&mut fields),
         pending: None,
         queue: fields.required("queue", put::queue_name)?,
         reason: reason?,

@@ -37,6 +37,7 @@ DefinitionChange attribute change name what
 Exchange alternate name subscribers type
 ExchangesPage next
 Explanation next-scheduled-local queue reason sentence verdict
+FirstFailure outcome process queue reason task
 Home home queue sentence
 LastError detail reason task
 LastFailure cause queue reason

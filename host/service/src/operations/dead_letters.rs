@@ -183,9 +183,13 @@ impl DeadLetters<'_> {
             self.require(Right::Put, queue)?;
             for letter in &letters {
                 self.require(Right::Put, &letter.record.queue)?;
+                if let Some(first) = &letter.record.first {
+                    self.require(Right::Put, &first.queue)?;
+                }
                 self.check_exchange_of(letter)?;
                 if let Some(publication) = &letter.options.amqp {
-                    for to in [queue, &letter.record.queue] {
+                    let first = letter.record.first.as_ref().map(|it| &it.queue);
+                    for to in [queue, &letter.record.queue].into_iter().chain(first) {
                         self.messages().check_routing_keys(publication, to)?;
                     }
                 }

@@ -1,54 +1,25 @@
 //! Finds the dead letters that a redrive would place behind later messages of their group.
 //!
 //! A redriven message takes its place by its id. A dead letter that was imported, or whose backout
-//! queue was moved, has a new id, so only its put time shows where it belongs.
+//! queue was moved, has a new id, so its [`OriginalPut`] must prove that this place is right.
 
 use std::collections::BTreeMap;
 
-use oncue_core::message::{Header, MessageId, Sequence};
+use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
-use oncue_core::time::Timestamp;
 
 use super::selection::{MessageGroup, Selection};
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
-use crate::api::import::IMPORTED_FROM;
-use crate::api::messages::is_in_flight;
+use crate::api::original_put::OriginalPut;
 use crate::contract::error::ApiError;
 
 /// The minimum number of pages to scan when a redrive searches a queue for newer messages of the
 /// same message group.
 ///
 /// Beyond this many pages, the scan stops at the first page with only higher ids than the dead
-/// letters. This avoids reading the whole of a long backlog.
+/// letters, unless one of them has a new id. This avoids reading the whole of a long backlog.
 const UNCONDITIONAL_PAGES: usize = 100;
-
-/// The time and id with which a message was first put. They are preserved when an export and import
-/// gives the message a new id.
-#[derive(Clone, Copy)]
-pub(super) struct OriginalPut {
-    time: Timestamp,
-    id: MessageId,
-}
-
-impl OriginalPut {
-    pub(super) fn of(header: &Header) -> Self {
-        let exported = header.properties.iter().find(|it| it.0 == IMPORTED_FROM);
-        let exported = exported.and_then(|it| it.1.parse::<MessageId>().ok());
-        Self {
-            time: header.put_time,
-            id: exported.unwrap_or(header.id),
-        }
-    }
-
-    pub(super) fn is_after(self, other: Self) -> bool {
-        if self.id.origin == other.id.origin {
-            (self.time, self.id.sequence) > (other.time, other.id.sequence)
-        } else {
-            self.time > other.time
-        }
-    }
-}
 
 /// The dead letters to redrive to one source queue, as `group name -> sequence number -> original
 /// put time and id`.
@@ -73,6 +44,7 @@ impl DeadLetters<'_> {
         let mut overtaken = BTreeMap::<MessageGroup, Sequence>::new();
         let newest = selection.grouped.keys().next_back().copied();
         let newest = newest.unwrap_or_default();
+        let has_new_ids = selection.grouped.values().any(|it| it.1.has_new_id());
         for (origin, letters) in origins {
             let (local, mut cursor) = (self.shared.localized(origin), None);
             for number in 1..=MAX_BULK_PAGES {
@@ -84,12 +56,12 @@ impl DeadLetters<'_> {
                 for browsed in &page.messages {
                     let header = &browsed.message.header;
                     has_lower_ids |= header.id.sequence < newest;
-                    if !is_in_flight(browsed.state)
-                        && let Some(group) = &header.group
+                    // A message in flight counts too, because it may be backed out.
+                    if let Some(group) = &header.group
                         && let Some(members) = letters.get(group.as_str())
                         && let waiting = OriginalPut::of(header)
                         && let mut later_ids = members.range(header.id.sequence..)
-                        && let Some((behind, _)) = later_ids.find(|it| waiting.is_after(*it.1))
+                        && let Some((behind, _)) = later_ids.find(|it| !waiting.precedes(*it.1))
                     {
                         let key = (origin.clone(), group.clone());
                         let first = overtaken.entry(key).or_insert(*behind);
@@ -97,7 +69,8 @@ impl DeadLetters<'_> {
                     }
                 }
                 cursor = page.next;
-                if cursor.is_none() || (number >= UNCONDITIONAL_PAGES && !has_lower_ids) {
+                let may_stop = number >= UNCONDITIONAL_PAGES && !has_lower_ids && !has_new_ids;
+                if cursor.is_none() || may_stop {
                     break;
                 }
                 self.handle.give_way().await?;

@@ -1,4 +1,4 @@
-//! Finds the message groups whose order is in doubt because of a resent copy or an import.
+//! Finds the message groups whose order is in doubt because of a resent copy, an import or a move.
 //!
 //! A redriven message keeps its id, but a resent copy has a new id, so the copy is delivered last.
 //! The copy's property `oncue-resent-from` cannot show where the copy belongs. It may name another
@@ -12,12 +12,11 @@ use oncue_core::message::{Header, Sequence};
 use oncue_core::names::QueueName;
 
 use super::DeadLetterFilter;
-use super::order::OriginalPut;
 use super::selection::{MessageGroup, Selection, first_group_of, group_of};
 use super::skips::{SkipReason, has_place_in_group};
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
-use crate::api::import::IMPORTED_FROM;
+use crate::api::original_put::OriginalPut;
 use crate::contract::error::ApiError;
 use crate::queues::redriven::RESENT_FROM;
 
@@ -35,7 +34,8 @@ struct Group {
     members: Vec<(Sequence, OriginalPut)>,
     oldest: Option<Sequence>,
     newest_copy: Option<Sequence>,
-    has_import: bool,
+    /// Whether a member got a new id from an import or a transfer.
+    has_new_id: bool,
     /// Whether members were omitted because of [`MAX_MEMBERS`].
     is_truncated: bool,
 }
@@ -47,19 +47,20 @@ impl Group {
         if has_property(header, RESENT_FROM) {
             self.newest_copy = self.newest_copy.max(Some(sequence));
         }
-        self.has_import |= has_property(header, IMPORTED_FROM);
+        let put = OriginalPut::of(header);
+        self.has_new_id |= put.has_new_id();
         self.is_truncated |= !has_room;
         if has_room {
-            self.members.push((sequence, OriginalPut::of(header)));
+            self.members.push((sequence, put));
         }
     }
 
-    /// Returns whether a resent or imported dead letter may belong before one with a lower id.
+    /// Returns whether a dead letter with a new id may belong before one with a lower id.
     fn is_uncertain(&self) -> bool {
         let mut pairs = self.members.iter().zip(self.members.iter().skip(1));
         self.newest_copy > self.oldest
-            || (self.has_import
-                && (self.is_truncated || pairs.any(|(first, next)| first.1.is_after(next.1))))
+            || (self.has_new_id
+                && (self.is_truncated || pairs.any(|(first, next)| !first.1.precedes(next.1))))
     }
 
     /// Returns the reason to skip the group if the order of its dead letters and `waiting` cannot
@@ -69,19 +70,20 @@ impl Group {
         if has_property(waiting, RESENT_FROM) && self.oldest.is_some_and(|it| it < sequence) {
             return Some(SkipReason::AwaitsResentCopy);
         }
-        let overtakes_import = has_property(waiting, IMPORTED_FROM) && {
+        let put = OriginalPut::of(waiting);
+        let may_be_overtaken = put.has_new_id() && {
             let ahead = self.members.partition_point(|it| it.0 < sequence);
-            let (last, put) = (self.members[..ahead].last(), OriginalPut::of(waiting));
-            self.is_truncated || last.is_some_and(|it| it.1.is_after(put))
+            let last = self.members[..ahead].last();
+            self.is_truncated || last.is_some_and(|it| !it.1.precedes(put))
         };
         let is_ahead_of_copy = self.newest_copy.is_some_and(|copy| sequence < copy);
-        (overtakes_import || is_ahead_of_copy).then_some(SkipReason::UncertainOrder)
+        (may_be_overtaken || is_ahead_of_copy).then_some(SkipReason::UncertainOrder)
     }
 }
 
 impl DeadLetters<'_> {
-    /// Finds the groups in `selection` whose order a resent copy or an import makes uncertain. Maps
-    /// each to the reason for skipping its dead letters.
+    /// Finds the groups in `selection` whose order is uncertain because of a new id. Maps each
+    /// to the reason for skipping its dead letters.
     pub(super) async fn unproven_groups(
         self,
         queue: &QueueName,

@@ -9,11 +9,11 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::Browsed;
 
-use super::order::OriginalPut;
 use super::skips::has_place_in_group;
 use super::{DeadLetterFilter, DeadLettersDone};
 use crate::api::bulk::{BULK_PAGE, MAX_BULK_PAGES, check_none_damaged, interrupted};
 use crate::api::handle::DeadLetters;
+use crate::api::original_put::OriginalPut;
 use crate::contract::error::ApiError;
 
 /// A source queue and the name of a message group on that queue.

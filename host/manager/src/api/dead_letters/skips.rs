@@ -35,7 +35,7 @@ pub enum SkipReason {
 
 // The explanations for the skips that protect the order of a message group.
 const REORDERS_GROUP: &str = "\
-    a redrive could reorder the message's group. The message would arrive behind \
+    a redrive could reorder the message's group. The message could arrive behind \
     later messages of the group, because it cannot regain its position in a remote or \
     moving queue, or after it was imported or moved. To redrive anyway, select the \
     messages by id";
@@ -46,7 +46,7 @@ const AWAITS_RESENT_COPY: &str = "\
     the group will then go first, even later ones";
 const UNCERTAIN_ORDER: &str = "\
     the order of the message's group is uncertain, because a resent copy or an \
-    imported message may belong before or between its dead letters. \
+    imported or moved message may belong before or between its dead letters. \
     Redrive them by id, one at a time and in the right order. Wait until each has \
     been handled before you redrive the next";
 

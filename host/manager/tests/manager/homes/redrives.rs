@@ -91,6 +91,47 @@ fn a_group_is_redriven_from_a_remote_backout_queue_only_by_id() {
     assert_eq!(net.at[B].bodies("in"), ["single", "1", "2"]);
 }
 
+#[test]
+fn a_redrive_does_not_overtake_a_message_that_moved_away_and_back() {
+    for redriven_first in [false, true] {
+        let mut net = Net::new();
+        for site in [A, B] {
+            net.at[site].plugin("p", &[], &[("q", &[])]);
+        }
+        reject_three(&mut net.at[A], "q");
+        for site in [A, B] {
+            net.at[site].define("q", &[("trigger", "none")]);
+        }
+        let (handle, dead) = (net.at[A].handle.clone(), name(DEAD));
+        let filter = DeadLetterFilter {
+            max: 1,
+            ..DeadLetterFilter::default()
+        };
+        if redriven_first {
+            let result = net.at[A].ask(handle.dead_letters().redrive(&dead, &filter));
+            assert_eq!(result.unwrap().done, 1);
+        } else {
+            let options = PutOptions {
+                group: Some("g".to_owned()),
+                ..PutOptions::default()
+            };
+            net.at[A].put_with("q", "3", options);
+        }
+        for (from, home) in [(A, B), (B, A)] {
+            net.order(from, to(home)).unwrap();
+            net.finish();
+        }
+        let result = net.at[A].ask(handle.dead_letters().redrive(&dead, &filter));
+        let result = result.unwrap();
+        let expected = match redriven_first {
+            true => (0, vec![(SkipReason::UncertainOrder, 1)]),
+            false => (1, Vec::new()),
+        };
+        let skips = Vec::from_iter(result.skips_by_reason());
+        assert_eq!((result.done, skips), expected);
+    }
+}
+
 /// Returns a manager whose three dead letters were exported, discarded and imported. Before the
 /// import, a message of `group` is put to their queue, `delay` milliseconds after them.
 fn imported_behind(group: &str, delay: u64) -> Rig {

@@ -179,7 +179,8 @@ impl Ledger {
             && header.priority == parcel.priority
             && header.group == parcel.group.map(|group| group.to_string())
             && (header.expires.is_some() == parcel.expires || message.dead_letter.is_some())
-            && header.properties.is_empty();
+            && (header.properties.iter())
+                .all(|it| header.group.is_some() && it.0 == "oncue-first-id");
         ensure!(
             self,
             is_whole,
