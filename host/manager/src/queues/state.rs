@@ -70,8 +70,6 @@ pub struct QueueState {
     /// Whether a client has requested the next message since the host started. Unlike
     /// `last_input_closed`, this does not delay the trigger.
     pub(super) polled: AtomicBool,
-    /// The time of the last `basic.get` that found no message, or zero.
-    last_empty_get: AtomicU64,
 }
 
 /// The fields that change with every message. They are allocated separately to avoid false sharing
@@ -144,7 +142,6 @@ impl QueueState {
             idle: AtomicBool::new(false),
             refused: AtomicBool::new(false),
             polled: AtomicBool::new(false),
-            last_empty_get: AtomicU64::new(0),
         })
     }
 
@@ -227,12 +224,18 @@ impl QueueState {
 
     /// Records that a `basic.get` found no message, which shows that a polling consumer is alive.
     pub(crate) fn note_empty_get(&self, now: Timestamp) {
-        self.last_empty_get.store(now.0, Ordering::Relaxed);
+        if let Some(declared) = &self.declared {
+            declared.last_empty_get.store(now.0, Ordering::Relaxed);
+        }
     }
 
-    /// Returns the time of the last `basic.get` that found no message.
+    /// Returns the time of the last `basic.get` that found a declared queue empty.
     pub(crate) fn last_empty_get(&self) -> Option<Timestamp> {
-        let time = self.last_empty_get.load(Ordering::Relaxed);
+        let time = self
+            .declared
+            .as_ref()?
+            .last_empty_get
+            .load(Ordering::Relaxed);
         (time > 0).then_some(Timestamp(time))
     }
 

@@ -268,6 +268,7 @@ pub(super) fn has_unsaved(cx: &Context) -> bool {
         || is_ahead(&expiries, &saved.expiries, |it| *it)
         || is_ahead(&cx.losses.late_puts, &saved.late_puts, |it| *it)
         || is_ahead(&cx.losses.databases, &saved.databases, |it| it.reported)
+        || cx.losses.missed != saved.missed
         || cx.losses.has_unsaved_text()
 }
 

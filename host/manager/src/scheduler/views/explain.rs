@@ -90,7 +90,18 @@ impl Manager {
         }
         view.sentence.extend(self.full_clause(entry));
         view.sentence.extend(self.damage_clause(name));
+        view.sentence.extend(self.expiry_clause(name));
         Ok(view)
+    }
+
+    /// Returns a sentence that explains an alarm about expired messages, which an empty queue does
+    /// not show.
+    fn expiry_clause(&self, queue: &QueueName) -> Option<&'static str> {
+        let has_alarm = self.cx.alarms.of_queue(queue).next().is_some();
+        (has_alarm && self.stalls.missed_for(self.cx.ran, queue).is_some()).then_some(
+            ". Messages have expired unprocessed, and none has been completed since (see \
+             \"oncue alarms\")",
+        )
     }
 
     /// Describes why a queue starts no task. Adds context that `reason` lacks, such as whether AMQP

@@ -50,6 +50,7 @@ fn one_missed_message_keeps_the_alarm_raised_until_the_consumers_are_back() {
     put_and_expire(&mut rig);
     pass(&mut rig, 2 * STEPS, &mut |_| {});
     let since = rig.alarm("no-progress").expect("an alarm").since;
+    assert!(rig.explain("q").sentence.contains("expired unprocessed"));
     let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
     for millis in [STEP, 7_200_000] {
         rig.advance(millis);
@@ -58,6 +59,22 @@ fn one_missed_message_keeps_the_alarm_raised_until_the_consumers_are_back() {
     put_and_consume(&mut rig);
     rig.advance(STEP);
     assert!(rig.alarm("no-progress").is_none());
+}
+
+#[test]
+fn a_crash_soon_after_an_expiry_does_not_hide_the_outage() {
+    for has_recovered in [false, true] {
+        let mut rig = deserted();
+        put_and_expire(&mut rig);
+        rig.advance(STEP);
+        if has_recovered {
+            put_and_consume(&mut rig);
+            rig.advance(STEP);
+        }
+        let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        pass(&mut rig, 2 * STEPS, &mut |_| {});
+        assert_eq!(rig.alarm("no-progress").is_none(), has_recovered);
+    }
 }
 
 #[test]
