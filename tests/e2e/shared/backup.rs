@@ -114,6 +114,10 @@ fn the_copy_of_a_stopped_host_can_be_backed_up_without_its_database() {
     let single = home.start();
     assert_eq!(["first", "second"].map(|key| put_once(&single, key)), ids);
     assert_eq!(single.bodies("q"), ["first", "second"]);
+    until("the alarm about outdated definitions", || {
+        let alarms = single.get("/v1/alarms").json().to_string();
+        alarms.contains("store-damaged")
+    });
 }
 
 #[test]

@@ -8,7 +8,7 @@ use oncue_store::cluster::Database as _;
 use super::database::Database;
 use super::hosts::{self, join};
 use super::stepped::{Machine, catch_up, commit};
-use crate::host::Dirs;
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 
 /// Puts one message on `kept` and one on `lost`, stops the host, and deletes the log entries that
@@ -34,6 +34,25 @@ fn assert_loss_can_be_accepted(database: &Database, home: &Dirs) {
         let view = host.get(&format!("/v1/queues/{queue}")).json();
         assert_eq!(view["depth"], depth, "{queue}");
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn an_accepted_loss_is_an_alarm_on_every_owner_until_an_operator_resumes() {
+    let database = Database::start();
+    let (home, other) = (lose_the_second_put(&database), Dirs::new());
+    let alarms = |host: &Host| host.get("/v1/alarms").json().to_string();
+    let a = join(&home, &database.url(), "a", &["--accept-loss"]);
+    hosts::owner([&a]);
+    until("the cause of the failover", || {
+        alarms(&a).contains("an operator accepted the loss")
+    });
+    assert_eq!(a.stop(), 0);
+    let b = join(&other, &database.url(), "b", &[]);
+    hosts::owner([&b]);
+    until("the alarm", || alarms(&b).contains("store-damaged"));
+    super::plugins::run(&b, "resume");
+    until("the alarm's end", || !alarms(&b).contains("store-damaged"));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 pub use oncue_api_types::{HostRole, HostView, HostsView, TakeoverView};
 use oncue_core::alarm::Alarm;
 use oncue_core::quantity::number_of;
-use oncue_core::time::{Millis, Skew};
+use oncue_core::time::{Millis, Skew, Timestamp};
 
 use super::cluster::{Condition, HostRow, Member, Reason, Role, Roster, Takeover};
 
@@ -59,7 +59,7 @@ pub fn hosts_view(member: &Member) -> HostsView {
         hosts,
         unreached: unreached(&roster),
         causes: causes(&roster),
-        takeovers: roster.takeovers.into_iter().map(takeover_view).collect(),
+        takeovers: takeover_views(roster.takeovers, roster.state.loss_accepted),
     };
     view.summary = summarise(&view);
     view
@@ -165,6 +165,18 @@ fn host_view(row: &HostRow, roster: &Roster) -> HostView {
         clock_offset: Skew::between(row.seen, report.now).0,
         heard_age: roster.state.now.since(row.seen),
     }
+}
+
+/// Describes `takeovers`, which are sorted newest first. `loss_accepted` is the time at which an
+/// owner last accepted a loss of commits.
+fn takeover_views(takeovers: Vec<Takeover>, loss_accepted: Timestamp) -> Vec<TakeoverView> {
+    let mut views: Vec<_> = takeovers.into_iter().map(takeover_view).collect();
+    // A host accepts a loss just after it takes over, and the database's clock times both events.
+    let accepting = views.iter_mut().find(|it| it.time <= loss_accepted);
+    if let Some(view) = accepting.filter(|it| it.reason == Reason::LeaseExpired.name()) {
+        view.detail = "the database lost commits, and an operator accepted the loss";
+    }
+    views
 }
 
 fn takeover_view(takeover: Takeover) -> TakeoverView {

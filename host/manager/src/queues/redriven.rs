@@ -18,7 +18,8 @@ use crate::contract::put::{MAX_PROPERTIES, MAX_PROPERTY_BYTES};
 /// The property of a resent copy that holds the id of the original message.
 pub(crate) const RESENT_FROM: &str = "oncue-resent-from";
 
-/// The property of a message that was, or may have been, redriven under another id.
+/// The property of a message that may have been redriven under another id, or whose expiry time may
+/// come from an outdated definition.
 pub(crate) const REPORT_EXPIRY: &str = "oncue-report-expiry";
 
 /// The maximum number of queues that have a range. The range that expires first makes room.

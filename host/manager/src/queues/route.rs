@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use arc_swap::Guard;
 use oncue_core::amqp::{BCC, CC, Publication};
@@ -13,6 +14,7 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{IdempotencyKey, Put};
 use oncue_store::StoreError;
 
+use super::redriven::mark_redriven;
 use super::{ManagerState, QueueState};
 use crate::contract::amqp::own_expiry;
 use crate::contract::error::{Advice, ApiError, Suggestion};
@@ -31,8 +33,16 @@ pub(crate) struct Route {
     /// The queue that the sender addressed, if it differs from `queue`. For example, a message for
     /// a remote queue is stored on a local transmission queue.
     ///
-    /// The name is boxed because most puts do not need it.
-    to: Option<Box<QueueName>>,
+    /// It is boxed because most puts do not need it.
+    to: Option<Box<Addressed>>,
+}
+
+/// The queue that a sender addressed.
+struct Addressed {
+    name: QueueName,
+    /// Whether the queue is remote, and the local definitions that apply to the put may be
+    /// outdated.
+    may_be_outdated: bool,
 }
 
 impl Route {
@@ -47,7 +57,7 @@ impl Route {
 
     /// Returns the message's final destination queue.
     pub(crate) fn target(&self) -> &QueueName {
-        self.to.as_deref().unwrap_or(&self.queue.name)
+        self.to.as_ref().map_or(&self.queue.name, |to| &to.name)
     }
 
     /// Returns the name of the queue whose `max-message-length` applies to the put.
@@ -62,7 +72,8 @@ impl Route {
 
     /// Returns the final destination if it is on another queue manager.
     pub(crate) fn remote(&self) -> Option<&QueueName> {
-        self.to.as_deref().filter(|to| to.is_remote())
+        let name = self.to.as_ref().map(|to| &to.name);
+        name.filter(|name| name.is_remote())
     }
 
     /// Returns the idempotency key to use in the store. For a remote destination, the key is
@@ -134,6 +145,11 @@ impl Route {
     fn redirect(&self, put: &mut Put) {
         put.queue = self.queue.name.clone();
         if let Some(to) = self.remote() {
+            // The other manager cannot tell that the expiry time may come from an outdated default.
+            let may_be_outdated = self.to.as_ref().is_some_and(|to| to.may_be_outdated);
+            if may_be_outdated && self.attributes.default_expiry.is_some() {
+                mark_redriven(&mut put.header);
+            }
             envelope::seal(put, to);
             // An AMQP message must expire on its queue, which may have a dead-letter exchange.
             let expiration = put.header.amqp.as_ref().and_then(own_expiry);
@@ -248,7 +264,12 @@ impl ManagerState {
             .ok_or_else(|| ApiError::unknown_queue(name))?;
         if manager.as_str() == self.name {
             let mut route = self.route(&name.local())?;
-            route.to.get_or_insert_with(|| Box::new(name.local()));
+            route.to.get_or_insert_with(|| {
+                Box::new(Addressed {
+                    name: name.local(),
+                    may_be_outdated: false,
+                })
+            });
             return Ok(route);
         }
         let channel = self.channels.get(&manager);
@@ -259,7 +280,10 @@ impl ManagerState {
             ApiError::with_advice(Code::UnknownQueue, advice)
         })?;
         Ok(Route {
-            to: Some(Box::new(name.clone())),
+            to: Some(Box::new(Addressed {
+                name: name.clone(),
+                may_be_outdated: self.declared.may_be_outdated.load(Ordering::Relaxed),
+            })),
             ..Route::onto(queue)
         })
     }

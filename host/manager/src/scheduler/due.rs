@@ -340,7 +340,9 @@ fn claim_batch(
                 continue;
             }
             let queue = due.queue.clone();
-            if drops_declared_expiries(cx, &queue) {
+            if drops_declared_expiries(cx, &queue)
+                && !shared.has_doubtful_expiry(&due.message.header)
+            {
                 let maybe_in_flight = (due.was_leased || was_held(cx, scans, &queue, &due.message))
                     && !has_declared_ttl(cx, &queue);
                 log.note(cx, stalls, &queue, &due.message, maybe_in_flight);

@@ -14,6 +14,7 @@ use oncue_store::Recovered;
 use oncue_store::backup::{LOSS_ACCEPTED_ROW, RESTORED_ROW};
 
 use super::databases::hold_recovered;
+use super::declared::repair;
 use super::definitions::databases::recover_databases;
 use super::exchanges::recover_exchanges;
 use super::inheritance::Inheritance;
@@ -250,6 +251,8 @@ impl Manager {
             .push(row(RecordKind::Host, HOST_ROW, &host));
         staged.unit.records.push(checkpoint);
         staged.unit.records.extend(rows);
+        let guarded_runs = repair::record_run(&self.shared, recovered);
+        staged.unit.records.extend(guarded_runs);
         staged.unit.records.extend(self.declared.orphans());
         self.carry_out_now(staged).await
     }

@@ -30,8 +30,8 @@ pub const RESTORED_ROW: &str = "restored-from";
 /// and deletes it at startup.
 pub const LOSS_ACCEPTED_ROW: &str = "loss-accepted";
 
-/// The name of the metadata record which shows that a repair may have lost other metadata records,
-/// or reverted them to older values.
+/// The name of the metadata record which shows that other metadata records may be missing or
+/// outdated, because of a repair, an accepted loss of commits, or the restore of a salvaged copy.
 ///
 /// The queue manager keeps the record until an operator resumes the host.
 pub const UNCHECKED_REPAIR_ROW: &str = "unchecked-repair";

@@ -87,7 +87,9 @@ impl ManagerState {
             return Ok(());
         };
         let arguments = &declared.declaration.arguments;
-        if arguments.dead_letter_exchange.is_none() && !declared.may_be_outdated {
+        let may_be_outdated = declared.may_be_outdated
+            || (reason == DeathReason::Expired && self.has_doubtful_expiry(&message.header));
+        if arguments.dead_letter_exchange.is_none() && !may_be_outdated {
             reservations.note_drop(&queue.name, reason, &message.header);
             if matches!(reason, DeathReason::DeliveryLimit) {
                 let loss = Tally::Loss(queue.name.clone(), Loss::DeliveryLimit);
@@ -117,7 +119,7 @@ impl ManagerState {
             reservations.tallies.truncate(counted);
             return Err(crate::queues::homes::moving(&queue));
         }
-        if letters.is_empty() && declared.may_be_outdated {
+        if letters.is_empty() && may_be_outdated {
             reservations.tallies.truncate(counted);
             let kept = self.keep_discarded(&queue.name, message, reason, reservations);
             unit.puts.push(kept);

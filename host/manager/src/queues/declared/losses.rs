@@ -78,7 +78,10 @@ impl Loss {
                 "the message was redriven to the queue, and newer messages then pushed it out at \
                  the queue's length limit"
             }
-            Self::RedrivenExpired => "the message expired, probably after a redrive or a resend",
+            Self::RedrivenExpired => {
+                "the message expired, probably after a redrive or a resend, or because its expiry \
+                 time came from an outdated definition"
+            }
         }
     }
 

@@ -10,6 +10,7 @@ mod dead_letter_limits;
 mod dead_lettering;
 mod deletion_cause;
 mod drop_log;
+mod guarded_runs;
 mod length;
 mod losses;
 mod outdated;
@@ -43,6 +44,7 @@ pub(crate) use body_sizes::BodySizes;
 pub(crate) use deletion_cause::DeletionCause;
 use drop_log::DropLog;
 pub(crate) use drop_log::is_disposable;
+pub(crate) use guarded_runs::GuardedRuns;
 use length::Limit;
 pub(crate) use length::Reservations;
 pub(crate) use losses::Loss;
@@ -119,6 +121,8 @@ pub(crate) struct DeclaredQueue {
     /// When a client last used the queue, as a [`Timestamp`] in milliseconds. `x-expires` counts
     /// from this time.
     last_used: AtomicU64,
+    /// The time of the last `basic.get` that found no message, or zero.
+    pub(super) last_empty_get: AtomicU64,
     /// Whether messages have been put with a time to live of at most [`SHORT_TTL`].
     has_short_ttl: AtomicBool,
     limit: Option<Arc<Limit>>,
@@ -148,6 +152,7 @@ impl DeclaredQueue {
             deletable: OnceLock::new(),
             may_be_outdated: false,
             last_used: AtomicU64::new(0),
+            last_empty_get: AtomicU64::new(0),
             has_short_ttl: AtomicBool::new(has_short_ttl),
             account: None,
             discards: Discards::default(),
@@ -296,9 +301,9 @@ pub(crate) struct DeclaredQueues {
     /// This is set at startup if `is_repair_unchecked` is set, or if the repair left a queue named
     /// `recovered-N` without a definition. It stays set until the host stops.
     pub(crate) may_be_outdated: AtomicBool,
-    /// Whether a store repair may have lost definitions, and no operator has resumed the host
-    /// since.
+    /// Whether the store may have lost definitions, and no operator has resumed the host since.
     pub(crate) is_repair_unchecked: AtomicBool,
+    pub(crate) guarded_runs: OnceLock<GuardedRuns>,
     marks: stored::PendingMarks,
     pub(crate) shares: Shares,
     pub(crate) losses: Losses,
@@ -467,7 +472,7 @@ impl ManagerState {
                 .note(&queue.name, Loss::Unsent, self.now());
         } else if self.may_be_overtaken(&queue, &due.message.header) {
             (self.declared.losses).note(&queue.name, Loss::Reordered, self.now());
-        } else {
+        } else if !self.has_doubtful_expiry(&due.message.header) {
             self.note_if_unhandled(&queue);
         }
         self.declared.add_to_backlog([Discard {

@@ -31,11 +31,27 @@ impl DeclaredQueue {
 }
 
 impl ManagerState {
+    /// Returns whether a message was put in an earlier run in which definitions may have been
+    /// outdated. Its expiry time may then come from a definition that has since been corrected.
+    pub(crate) fn has_doubtful_expiry(&self, header: &Header) -> bool {
+        let runs = self.declared.guarded_runs.get();
+        runs.is_some_and(|runs| runs.covers(header.id.sequence))
+    }
+
+    /// Returns whether a copy of a message on `queue` must be marked so that its expiry raises an
+    /// alarm. The copy gets a new id, which would hide a redrive or a doubtful expiry time.
+    pub(crate) fn must_report_expiry(&self, queue: &QueueName, header: &Header) -> bool {
+        self.failing.redriven.covers(queue, header)
+            || self.has_doubtful_expiry(header)
+            || self.declared.may_be_outdated.load(Ordering::Relaxed)
+    }
+
     fn outdated_record(&self, queue: &QueueName, reason: DeathReason) -> Box<DeadLetter> {
         let detail = format!(
             "queue \"{queue}\" would have dropped this message (reason: {cause}), but its settings \
-             may be wrong, so the message was kept. A store repair may have left the queue with an \
-             outdated definition. Check the definition, then redrive or discard the message",
+             may be wrong, so the message was kept. A store repair or a loss of commits may have \
+             given the queue an outdated definition, now or when the message was put. Check the \
+             definition, then redrive or discard the message",
             cause = reason.as_str()
         );
         let kind = DeadLetterReason::Undeliverable;
@@ -75,7 +91,7 @@ impl ManagerState {
     }
 
     /// Returns an operation that dead-letters an expired message if the queue's settings are
-    /// unreliable, or `None` otherwise.
+    /// unreliable, or were when the message was put. Returns `None` otherwise.
     ///
     /// A store repair may have revived an old `default-expiry`. It may also have lost the queue's
     /// dead-letter exchange, which would have received a message with an expiry of its own.
@@ -84,14 +100,20 @@ impl ManagerState {
         queue: &QueueName,
         message: &Message,
     ) -> Option<Disposition> {
-        if !self.declared.may_be_outdated.load(Ordering::Relaxed)
+        let is_guarded = self.declared.may_be_outdated.load(Ordering::Relaxed);
+        if !(is_guarded || self.has_doubtful_expiry(&message.header))
             || message.dead_letter.is_some()
             || queue.is_reserved()
         {
             return None;
         }
         let attributes = self.queue_state(queue)?.attributes.load_full();
-        if attributes.usage == Usage::Transmission && attributes.default_expiry.is_none() {
+        // A correction may have removed the `default-expiry` that applied to an earlier put.
+        if attributes.usage == Usage::Transmission
+            && attributes.default_expiry.is_none()
+            && !self.has_doubtful_expiry(&message.header)
+            && !self.failing.redriven.covers(queue, &message.header)
+        {
             return None;
         }
         self.metrics

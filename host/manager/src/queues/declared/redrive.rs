@@ -167,7 +167,7 @@ impl ManagerState {
         let mut put = self.replacement(message, queue.name.clone())?;
         put.header.expires = self.inherited_expiry(&queue.name, header);
         self.apply_lifetime(queue, now, &mut put);
-        if self.failing.redriven.covers(&queue.name, header) {
+        if self.must_report_expiry(&queue.name, header) {
             mark_redriven(&mut put.header);
         }
         Ok(Some(put))

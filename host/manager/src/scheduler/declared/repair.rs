@@ -1,4 +1,5 @@
-//! Protects messages and raises an alarm after a store repair that may have lost definitions.
+//! Protects messages and raises an alarm after a store repair that may have lost definitions. An
+//! accepted loss in a shared store and the restore of a salvaged copy count as such repairs.
 //!
 //! The store cannot tell which rows a repair lost or reverted, so one guard covers all of them. An
 //! operator ends the alarm by resuming the host. The guard lasts until the next start after that,
@@ -12,18 +13,24 @@ use oncue_store::Recovered;
 use oncue_store::backup::UNCHECKED_REPAIR_ROW;
 
 use crate::queues::ManagerState;
+use crate::queues::declared::GuardedRuns;
 use crate::scheduler::alarms::Subject;
 use crate::scheduler::context::Context;
-use crate::scheduler::rows::{delete_row, find};
+use crate::scheduler::rows::{delete_row, find, row};
 
-const DETAIL: &str = "a store repair may have lost definitions, AMQP declarations, bindings and \
-    pauses, or reverted them to older values. Messages may be misrouted, and paused or scheduled \
-    work may run again";
+/// The name of the host record that holds the [`GuardedRuns`].
+const GUARDED_RUNS_ROW: &str = "guarded-runs";
+
+const DETAIL: &str = "the store may have lost commits, because it was repaired, started with \
+    --accept-loss, or restored from a host's local copy. Messages may be missing or be handled \
+    again. Definitions, AMQP declarations, bindings and pauses may be lost or outdated, so \
+    messages may be misrouted, and paused or scheduled work may run again";
 
 const FIX: &str = "check \"oncue export\", \"oncue exchange bindings\" and \"oncue queue list\", \
     and correct them. Replace any AMQP client's queue that has lost its arguments. Then run \
-    \"oncue resume\", even if the host is not paused, to clear this alarm. Restart the host \
-    afterwards, because it suspends the rules that delete messages until then";
+    \"oncue resume\", even if the host is not paused, to clear this alarm. Afterwards, drain \
+    any non-persistent messages and restart the host that owns the store, because it suspends the \
+    rules that delete messages until then";
 
 /// Suspends the rules that delete messages if a repair may have left outdated definitions. Call
 /// this at startup, before the queues are loaded.
@@ -38,14 +45,31 @@ pub(super) fn recover(shared: &ManagerState, recovered: &Recovered) {
         declared.is_repair_unchecked.store(is_unchecked, Relaxed);
         declared.may_be_outdated.store(true, Relaxed);
         tracing::error!(
-            "queues may have outdated definitions after a store repair. To prevent message loss, \
-             the host has suspended x-expires, auto-delete, and length limits that drop messages. \
-             Messages that would be dropped for other reasons go to oncue.dead-letter. To return \
-             to normal: (1) Check the definitions with \"oncue export\". (2) Define, or drain and \
-             delete, each queue that the repair named recovered-N. (3) Run \"oncue resume\". (4) \
-             Restart the host"
+            "queues may have outdated definitions after a store repair or a loss of commits. To \
+             prevent message loss, the host has suspended x-expires, auto-delete, and length \
+             limits that drop messages. Messages that would be dropped for other reasons go to \
+             oncue.dead-letter. To return to normal: (1) Check the definitions with \
+             \"oncue export\". (2) Define, or drain and delete, any queue that a repair named \
+             recovered-N. (3) Run \"oncue resume\". (4) Drain any non-persistent messages, and \
+             restart the host"
         );
     }
+}
+
+/// Loads the earlier guarded runs, and returns the store change that records the start or the end
+/// of a guard. Call this after [`recover`], and commit the change before the host accepts puts.
+pub(in crate::scheduler) fn record_run(
+    shared: &ManagerState,
+    recovered: &Recovered,
+) -> Option<RecordChange> {
+    let stored: GuardedRuns = find(recovered, RecordKind::Host, GUARDED_RUNS_ROW)
+        .and_then(|bytes| serde_json::from_slice(bytes).ok())
+        .unwrap_or_default();
+    let (mut runs, declared) = (stored.clone(), &shared.declared);
+    let is_guarded = declared.may_be_outdated.load(Relaxed);
+    runs.start_run(recovered.first_sequence, is_guarded);
+    let runs = declared.guarded_runs.get_or_init(|| runs);
+    (*runs != stored).then(|| row(RecordKind::Host, GUARDED_RUNS_ROW, runs))
 }
 
 fn is_unchecked(shared: &ManagerState) -> bool {

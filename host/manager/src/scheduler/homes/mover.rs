@@ -236,8 +236,7 @@ impl Mover {
             MessageState::Waiting(wait, until) => (Some(wait), Some(until)),
             _ => (None, None),
         };
-        let redriven = &self.shared.failing.redriven;
-        if redriven.covers(&self.queue, &message.header) {
+        if self.shared.must_report_expiry(&self.queue, &message.header) {
             mark_redriven(&mut message.header);
         }
         envelope::keep_correlation(&mut message.header);

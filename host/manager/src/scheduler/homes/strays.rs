@@ -50,7 +50,7 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
             if let MessageState::Waiting(_, until) = found.state {
                 put.due = Some(until);
             }
-            if shared.failing.redriven.covers(queue, &found.message.header) {
+            if shared.must_report_expiry(queue, &found.message.header) {
                 mark_redriven(&mut put.header);
             }
             put.dead_letter = found.message.dead_letter;

@@ -100,6 +100,60 @@ fn damaged_definitions_keep_messages_and_an_alarm_until_an_operator_resumes() {
 }
 
 #[test]
+fn a_message_that_was_put_under_the_guard_is_kept_if_it_expires_after_the_guard() {
+    let home = tempfile::tempdir().expect("a directory");
+    create_repaired(home.path(), true);
+    let put_to_both = |rig: &mut Rig, body: &str| {
+        rig.put("ttl", body);
+        rig.put("expiring", body);
+    };
+    let clock = {
+        let (mut rig, store) = start(home.path());
+        rig.define("expiring", &[("trigger", "none"), ("default-expiry", "2s")]);
+        put_to_both(&mut rig, "doubtful");
+        let handle = rig.handle.clone();
+        rig.ask(handle.pause_host(false)).expect("resumed");
+        store.close();
+        rig.clock.clone()
+    };
+    let restart = || {
+        let (store, memory) = (open(home.path(), false), Rig::new().memory);
+        let config = ManagerConfig::default();
+        let rig = Rig::over(config, store.clone(), memory, clock.clone());
+        (rig, store)
+    };
+    restart().1.close();
+    let (mut rig, _store) = restart();
+    put_to_both(&mut rig, "ordinary");
+    pass_time(&mut rig);
+    // The store commits in order, so the expiries are durable once this put is.
+    rig.put("plain", "last");
+    assert_eq!(rig.bodies("oncue.dead-letter"), ["doubtful", "doubtful"]);
+    assert!(rig.bodies("ttl").is_empty() && rig.bodies("expiring").is_empty());
+}
+
+#[test]
+fn a_remote_put_under_the_guard_is_marked_if_it_gets_a_default_expiry() {
+    for is_damaged in [true, false] {
+        let home = tempfile::tempdir().expect("a directory");
+        create_repaired(home.path(), is_damaged);
+        let (mut rig, _store) = start(home.path());
+        rig.define(
+            "out",
+            &[("usage", "transmission"), ("default-expiry", "1h")],
+        );
+        let url = ("url", "https://peer.example");
+        let channel = [url, ("transmission-queue", "out")];
+        crate::channels::define(&mut rig, "berlin", &channel).expect("a channel");
+        rig.put("orders@berlin", "a");
+        let sent = rig.browse("out");
+        let mut properties = sent[0].message.header.properties.iter();
+        let is_marked = properties.any(|(name, _)| name == "oncue-report-expiry");
+        assert_eq!(is_marked, is_damaged);
+    }
+}
+
+#[test]
 fn the_repair_of_a_sound_store_suspends_no_rule() {
     let home = tempfile::tempdir().expect("a directory");
     create_repaired(home.path(), false);

@@ -26,6 +26,7 @@ use super::directory::{DataDir, ENGINE_FOLDER, Marker};
 use super::engine::memtable::Item;
 use super::format::codec::{BoundsRow, FormatRow, ProgressRow, Record, encode};
 use super::format::layout::{self, FORMAT_KEY, OPENING_KEY, PROGRESS_KEY};
+use super::open::copies::unchecked_repair_row;
 use super::options::{EmbeddedOptions, OpenError};
 use crate::disk::{entries, is_damage, sync_folder, unless_missing};
 use crate::fail_point;
@@ -114,7 +115,7 @@ fn open_checked(
     findings.cut().map_err(disk)?;
     engine_files::restore_constants(&path).map_err(disk)?;
     let engine = OldEngine::open(&path).map_err(|error| dir.read_error(to_io(error)))?;
-    let meta = engine
+    let mut meta = engine
         .read_marks(known.unwrap_or_default(), &mut losses)
         .map_err(disk)?;
     dir.refuse_losses(&losses, accepts)?;
@@ -122,6 +123,11 @@ fn open_checked(
         dir.archive.report(&losses).map_err(disk)?;
         kept.archive(&dir.archive).map_err(disk)?;
         dir.set(Marker::Rebuilding).map_err(disk)?;
+    }
+    if dir.has(Marker::Rebuilding).map_err(disk)? {
+        // The repair that follows the upgrade can no longer see that commits are missing.
+        let ((_, key), row) = unchecked_repair_row();
+        meta.push((key, row));
     }
     Ok((engine, meta))
 }

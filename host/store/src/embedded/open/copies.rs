@@ -82,7 +82,7 @@ pub(crate) fn loss_accepted_row() -> Change {
 pub(crate) const LOSS_ACCEPTED: &[u8] = b"true";
 
 /// Returns the write that tells the queue manager that definitions may be missing or outdated.
-pub(super) fn unchecked_repair_row() -> Change {
+pub(crate) fn unchecked_repair_row() -> Change {
     host_record(UNCHECKED_REPAIR_ROW, b"true")
 }
 

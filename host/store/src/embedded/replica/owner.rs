@@ -8,7 +8,7 @@ use oncue_core::unit_of_work::{DATABASE_ROW, RecordKind, Unit};
 use super::copy::{CopyState, LocalCopy};
 use super::salvaged_copy::flush_before_closing;
 use super::term_history::TermHistory;
-use crate::backup::{GRANTED_DATABASE_ROW, LOSS_ACCEPTED_ROW};
+use crate::backup::{GRANTED_DATABASE_ROW, LOSS_ACCEPTED_ROW, UNCHECKED_REPAIR_ROW};
 use crate::cluster::{Reason, Role, SharedLog};
 use crate::disk::is_shortage;
 use crate::embedded::batch::Progress;
@@ -131,6 +131,12 @@ fn open(
         let (name, value) = (LOSS_ACCEPTED_ROW.to_owned(), copies::LOSS_ACCEPTED.into());
         recovered.records.push((RecordKind::Host, name, value));
         rows.push(copies::loss_accepted_row());
+    }
+    if accepts_loss && engine.end().number > 0 {
+        // The lost commits may have changed definitions. An empty store has none to be outdated.
+        let (name, value) = (UNCHECKED_REPAIR_ROW.to_owned(), "true".into());
+        recovered.records.push((RecordKind::Host, name, value));
+        rows.push(copies::unchecked_repair_row());
     }
     rows.extend([recovery::opening_row(opening), terms]);
     engine.write_unflushed(rows)?;

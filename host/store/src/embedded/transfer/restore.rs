@@ -7,7 +7,7 @@ use std::path::Path;
 use oncue_core::message::MessageId;
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 
-use crate::backup::{Key, RESTORED_ROW, Reader, RestoreError, Target, load};
+use crate::backup::{Key, RESTORED_ROW, Reader, RestoreError, Target, UNCHECKED_REPAIR_ROW, load};
 use crate::embedded::engine::Change;
 use crate::embedded::format::codec::{DedupRow, encode, seal};
 use crate::embedded::format::layout::{self, SEQUENCE_BITS, Space};
@@ -83,12 +83,18 @@ impl EmbeddedStore {
         };
         load(reader, &target, progress)?;
         let origin = reader.summary().contents.next_id.origin;
+        let mark = |name: &str, value: String| RecordChange {
+            kind: RecordKind::Host,
+            name: name.to_owned(),
+            value: Some(value.into()),
+        };
+        let mut records = vec![mark(RESTORED_ROW, origin.to_string())];
+        if reader.summary().salvaged {
+            // A host's copy ends at an arbitrary commit, which the operator did not choose.
+            records.push(mark(UNCHECKED_REPAIR_ROW, "true".to_owned()));
+        }
         let marked = store.commit(Unit {
-            records: vec![RecordChange {
-                kind: RecordKind::Host,
-                name: RESTORED_ROW.to_owned(),
-                value: Some(origin.to_string().into()),
-            }],
+            records,
             ..Unit::default()
         });
         (target.step)();

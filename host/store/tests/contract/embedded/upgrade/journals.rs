@@ -5,6 +5,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use oncue_core::message::MessageId;
+use oncue_store::Store as _;
+use oncue_store::backup::UNCHECKED_REPAIR_ROW;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use tempfile::TempDir;
 
@@ -107,6 +109,8 @@ fn refuse_then_accept(home: &TempDir, cause: &str) -> (Vec<MessageId>, String) {
     };
     let left = messages(&EmbeddedStore::open(home, accepting).unwrap());
     assert_eq!(messages(&open(home)), left);
+    let records = open(home).recovered().records;
+    assert!(records.iter().any(|it| it.1 == UNCHECKED_REPAIR_ROW));
     assert!(journals_in(home.join("damaged-1")) == originals);
     let report = fs::read_to_string(home.join("damaged-1/report.txt")).unwrap();
     assert!(report.contains(cause), "{report}");
