@@ -41,7 +41,6 @@ mod receiver;
 mod recordings;
 mod redactor;
 mod repeatable;
-mod repeated_resend;
 mod repeats;
 mod resend;
 mod retry;

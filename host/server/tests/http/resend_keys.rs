@@ -67,29 +67,3 @@ async fn a_conflict_between_resends_quotes_the_callers_key() {
     let detail = problem["detail"].as_str().expect("a detail");
     assert!(detail.contains("key \"fix-1\""), "{detail}");
 }
-
-#[tokio::test]
-async fn a_repeated_resend_that_removed_its_original_returns_the_first_copy() {
-    for mut edit in [json!({"to": "b"}), json!({})] {
-        let (host, admin, _, id) = with_a_message().await;
-        let path = format!("/v1/queues/a/messages/{id}/resend?remove=true");
-        edit["idempotency-key"] = json!("k");
-        let first = host.json(&admin, "POST", &path, edit.clone()).await;
-        let mut expected = first.is(201).json();
-        expected["repeated"] = json!(true);
-        let second = host.json(&admin, "POST", &path, edit.clone()).await;
-        assert_eq!(second.is(200).json(), expected);
-        edit["idempotency-key"] = json!("other");
-        host.json(&admin, "POST", &path, edit).await.is(404);
-    }
-}
-
-#[tokio::test]
-async fn a_used_key_does_not_report_the_removal_of_a_message_on_another_queue() {
-    let (host, admin, _, id) = with_a_message().await;
-    let edit = || json!({"to": "b", "idempotency-key": "k"});
-    let keep = format!("/v1/queues/a/messages/{id}/resend");
-    host.json(&admin, "POST", &keep, edit()).await.is(201);
-    let remove = format!("/v1/queues/b/messages/{id}/resend?remove=true");
-    host.json(&admin, "POST", &remove, edit()).await.is(404);
-}

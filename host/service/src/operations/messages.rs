@@ -417,16 +417,7 @@ impl Messages<'_> {
         // The mark makes redrives skip the original, so it needs the same right as a redrive.
         edit.may_mark = self.identity().may_on(Right::Operate, queue);
         let (action, given_key) = (edit.action(), edit.options.idempotency_key.clone());
-        let original = match self.peek(queue, id).await {
-            Ok(found) => found.message,
-            Err(error) if edit.remove && error.code == Code::UnknownMessage => {
-                let find = move |it: &Handle| it.messages().earlier_resend(id, &edit);
-                let earlier = self.blocking(find).await?;
-                let earlier = earlier.filter(|(to, _)| self.require(Right::Put, to).is_ok());
-                return earlier.ok_or(error);
-            }
-            Err(error) => return Err(error),
-        };
+        let original = self.peek(queue, id).await?.message;
         self.require(
             Right::Put,
             edit.to.as_ref().unwrap_or(resend_target(queue, &original)),
