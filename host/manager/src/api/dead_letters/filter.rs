@@ -1,7 +1,7 @@
 //! Describes which dead letters a redrive or discard applies to.
 
 use oncue_core::cause::fingerprint;
-use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
+use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_store::Browsed;
@@ -100,6 +100,15 @@ impl DeadLetterFilter {
         record.reason != DeadLetterReason::NotPermitted
             || self.reason.is_some()
             || !self.ids.is_empty()
+    }
+
+    /// Returns whether the caller has the rights that the sender of a `not-permitted` dead letter
+    /// lacked. Any other dead letter needs none, because its sender was allowed to put it.
+    pub(super) fn authorizes(&self, header: &Header, record: &DeadLetter) -> bool {
+        let private_reply_queue = header.reply_to.as_ref().filter(|it| it.is_server_named());
+        record.reason != DeadLetterReason::NotPermitted
+            || (self.writable.has(&record.queue)
+                && private_reply_queue.is_none_or(|it| self.writable.has(it)))
     }
 
     /// Returns whether to skip a dead letter that has expired or was already resent by an operator.

@@ -113,7 +113,7 @@ impl SkipReason {
             Self::NotPermitted => {
                 "the message was dead-lettered because its sender lacked permission for the \
                  destination. To deliver it on your own authority, redrive it by id or with \
-                 --reason not-permitted"
+                 --reason not-permitted, using a token that has the right \"put\" on that queue"
             }
             Self::RepeatsTransaction => {
                 "a redrive could repeat a database transaction. Follow the steps in the dead \
@@ -191,7 +191,7 @@ impl DeadLetters<'_> {
         if is_being_cleared(&origin) || origin.is_deleting() {
             return Err(SkipReason::QueueClearing);
         }
-        if !filter.frees(record) {
+        if !filter.frees(record) || !filter.authorizes(&message.header, record) {
             return Err(SkipReason::NotPermitted);
         }
         if filter.ids.is_empty() && self.shared.needs_confirmed_redrive(&origin, message) {

@@ -88,6 +88,13 @@ fn what_a_target_refuses_is_a_dead_letter_with_the_reason_and_can_be_redriven() 
         ..DeadLetterFilter::default()
     };
     let handle = berlin.rig.handle.clone();
+    let without_right = DeadLetterFilter {
+        writable: berlin.rights.queues.clone(),
+        ..named.clone()
+    };
+    let dead = name(DEAD);
+    let redrive = handle.dead_letters().redrive(&dead, &without_right);
+    assert_eq!(berlin.rig.ask(redrive).unwrap().done, 0);
     berlin
         .rig
         .ask(handle.dead_letters().redrive(&name(DEAD), &named))
