@@ -132,6 +132,9 @@ impl<'a> Leases<'a> {
             self.shared.note_poll(&queue_state);
         }
         let Some((held, messages)) = taken else {
+            if !selective {
+                queue_state.note_empty_get(self.shared.now());
+            }
             self.shared.check_undamaged(&request.queue)?;
             return Ok(Vec::new());
         };

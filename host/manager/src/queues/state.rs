@@ -222,14 +222,14 @@ impl QueueState {
         self.polled.load(Ordering::SeqCst)
     }
 
-    /// Records that a `basic.get` found no message, which shows that a polling consumer is alive.
+    /// Records that a get found no message, which shows that a polling consumer is alive.
     pub(crate) fn note_empty_get(&self, now: Timestamp) {
         if let Some(declared) = &self.declared {
             declared.last_empty_get.store(now.0, Ordering::Relaxed);
         }
     }
 
-    /// Returns the time of the last `basic.get` that found a declared queue empty.
+    /// Returns the time of the last get that found a declared queue empty.
     pub(crate) fn last_empty_get(&self) -> Option<Timestamp> {
         let time = self
             .declared

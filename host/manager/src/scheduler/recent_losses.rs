@@ -104,6 +104,8 @@ pub(crate) struct RecentLosses {
     databases: BTreeMap<DatabaseName, LostCommits>,
     late_puts: BTreeMap<QueueName, Timestamp>,
     saved: SavedLosses,
+    /// The queues in `saved.expiries` whose alarm was raised, and so saved, at that time.
+    saved_with_alarm: BTreeMap<QueueName, Timestamp>,
 }
 
 impl RecentLosses {
@@ -225,6 +227,7 @@ pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLos
         missed: saved.missed.clone(),
         databases: saved.databases.clone(),
         late_puts: saved.late_puts.clone(),
+        saved_with_alarm: saved.expiries.clone(),
         saved,
     };
 }
@@ -232,6 +235,7 @@ pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLos
 /// Returns the recent data losses, such as dropped or expired messages, for the caller to write to
 /// the store. Saving them lets their alarms survive a restart.
 pub(super) fn save(cx: &mut Context, now: Timestamp) -> SavedLosses {
+    cx.losses.saved_with_alarm = expiries_with_alarm(cx);
     let losses = &mut cx.losses;
     losses
         .expiries
@@ -256,20 +260,26 @@ pub(super) fn has_unsaved(cx: &Context) -> bool {
     let saved = &cx.losses.saved;
     let queues = cx.shared.declared.losses.snapshot();
     let exchanges = cx.shared.alternate_losses.snapshot();
-    // On a queue where other messages succeed, an expiry raises no alarm and is soon forgotten.
+    let expiries = expiries_with_alarm(cx);
+    is_ahead(&queues, &saved.queues, |it| it.2)
+        || cx.shared.failing.redriven.snapshot(cx.shared.now()) != saved.redriven
+        || is_ahead(&exchanges, &saved.exchanges, |it| *it)
+        || is_ahead(&expiries, &cx.losses.saved_with_alarm, |it| *it)
+        || is_ahead(&cx.losses.late_puts, &saved.late_puts, |it| *it)
+        || is_ahead(&cx.losses.databases, &saved.databases, |it| it.reported)
+        || cx.losses.missed != saved.missed
+        || cx.losses.has_unsaved_text()
+}
+
+/// Returns the time of the latest expiry on each queue that has the alarm `queue-failing`. On a
+/// queue where other messages succeed, an expiry raises no alarm and is soon forgotten.
+fn expiries_with_alarm(cx: &Context) -> BTreeMap<QueueName, Timestamp> {
     let mut expiries = cx.losses.expiries.clone();
     expiries.retain(|queue, _| {
         let key = (Subject::Queue(queue.clone()), Alarm::QueueFailing);
         cx.alarms.is_listed(&key)
     });
-    is_ahead(&queues, &saved.queues, |it| it.2)
-        || cx.shared.failing.redriven.snapshot(cx.shared.now()) != saved.redriven
-        || is_ahead(&exchanges, &saved.exchanges, |it| *it)
-        || is_ahead(&expiries, &saved.expiries, |it| *it)
-        || is_ahead(&cx.losses.late_puts, &saved.late_puts, |it| *it)
-        || is_ahead(&cx.losses.databases, &saved.databases, |it| it.reported)
-        || cx.losses.missed != saved.missed
-        || cx.losses.has_unsaved_text()
+    expiries
 }
 
 /// Returns whether any entry of `current` is missing from `saved`, or is more than [`MAX_LAG`]

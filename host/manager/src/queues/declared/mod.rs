@@ -121,7 +121,7 @@ pub(crate) struct DeclaredQueue {
     /// When a client last used the queue, as a [`Timestamp`] in milliseconds. `x-expires` counts
     /// from this time.
     last_used: AtomicU64,
-    /// The time of the last `basic.get` that found no message, or zero.
+    /// The time of the last get that found no message, or zero.
     pub(super) last_empty_get: AtomicU64,
     /// Whether messages have been put with a time to live of at most [`SHORT_TTL`].
     has_short_ttl: AtomicBool,

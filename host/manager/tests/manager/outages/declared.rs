@@ -179,7 +179,7 @@ fn a_queue_with_an_alarm_is_not_called_a_normal_delay_queue() {
 
 #[test]
 fn a_retry_queue_raises_an_alarm_when_its_polling_consumer_is_gone() {
-    for empty_polls in [0, STEPS] {
+    for (empty_polls, is_amqp) in [(0, true), (STEPS, true), (STEPS, false)] {
         let mut rig = declared(DISCARDING[3]);
         let mut receiver = open(&mut rig);
         rig.put("q", "first");
@@ -188,8 +188,9 @@ fn a_retry_queue_raises_an_alarm_when_its_polling_consumer_is_gone() {
         assert!(rig.ask(receiver.commit_routed(Vec::new(), None)).is_ok());
         deliveries(&mut rig, &mut receiver);
         pass(&mut rig, 2, &mut |_| {});
-        pass(&mut rig, empty_polls, &mut |_| {
-            assert!(receiver.get(&name("q"), true).unwrap().is_none());
+        pass(&mut rig, empty_polls, &mut |rig: &mut Rig| match is_amqp {
+            true => assert!(receiver.get(&name("q"), true).unwrap().is_none()),
+            false => assert!(get(rig).is_empty()),
         });
         assert!(rig.alarm("no-progress").is_none());
         keep_putting(&mut rig);
