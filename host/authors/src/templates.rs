@@ -342,6 +342,10 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("oncue/goroutines.go", "go/oncue/goroutines.go"),
             text!("oncue/handler.go", "go/oncue/handler.go"),
             text!("oncue/internal/abi/abi.go", "go/oncue/internal/abi/abi.go"),
+            text!(
+                "oncue/internal/jsonform/jsonform.go",
+                "go/oncue/internal/jsonform/jsonform.go"
+            ),
             text!("oncue/message.go", "go/oncue/message.go"),
             text!("oncue/postgres/driver.go", "go/oncue/postgres/driver.go"),
             text!("oncue/postgres/host.go", "go/oncue/postgres/host.go"),

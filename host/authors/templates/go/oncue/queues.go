@@ -2,16 +2,15 @@ package oncue
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"reflect"
 	"slices"
 	"time"
 
 	"oncue/internal/abi"
+	"oncue/internal/jsonform"
 )
 
 // Refusal is a call that the host refused. It undoes nothing unless the handler returns it.
@@ -105,26 +104,12 @@ func encode(queue string, value any, options *Options) (body []byte, err error) 
 		// Its JSON form would be {}, without the contents.
 		return nil, fmt.Errorf("a %T is not a body; read it first, with io.ReadAll", value)
 	default:
-		if body, err = json.Marshal(value); err != nil {
+		if body, err = jsonform.Marshal(value); err != nil {
 			return nil, fmt.Errorf("put to %q: %w", queue, err)
-		}
-		if string(body) == "{}" && hasOnlyUnexportedFields(value) {
-			return nil, fmt.Errorf("a %T is not a body, because its JSON form is {}; "+
-				"export its fields, or put its text", value)
 		}
 		options.ContentType = cmp.Or(options.ContentType, "application/json")
 	}
 	return body, nil
-}
-
-// hasOnlyUnexportedFields reports whether value is a struct whose contents JSON leaves out.
-func hasOnlyUnexportedFields(value any) bool {
-	if _, hasOwnForm := value.(json.Marshaler); hasOwnForm {
-		return false
-	}
-	held := reflect.Indirect(reflect.ValueOf(value))
-	return held.Kind() == reflect.Struct && !held.IsZero() &&
-		!slices.ContainsFunc(reflect.VisibleFields(held.Type()), reflect.StructField.IsExported)
 }
 
 func putThrough(

@@ -1,12 +1,12 @@
 package state
 
 import (
-	"encoding/json"
 	"fmt"
 	"time"
 
 	"oncue"
 	"oncue/internal/abi"
+	"oncue/internal/jsonform"
 )
 
 // The index of `too-large` among the cases of `error` in wit/types.wit.
@@ -33,7 +33,7 @@ func SetTextExpiring(key, value string, ttl time.Duration) (err error) {
 
 // SetJSONExpiring stores a value as JSON that expires after ttl.
 func SetJSONExpiring(key string, value any, ttl time.Duration) error {
-	text, err := json.Marshal(value)
+	text, err := jsonform.Marshal(value)
 	if err != nil {
 		return fmt.Errorf("state key %q: %w", key, err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"oncue"
 	"oncue/internal/abi"
+	"oncue/internal/jsonform"
 )
 
 // Text returns the value of a key, and whether there is one.
@@ -46,7 +47,7 @@ func JSON(key string, into any) error {
 
 // SetJSON stores a value as JSON.
 func SetJSON(key string, value any) error {
-	text, err := json.Marshal(value)
+	text, err := jsonform.Marshal(value)
 	if err != nil {
 		return fmt.Errorf("state key %q: %w", key, err)
 	}
