@@ -1,8 +1,8 @@
 //! Finds out whether this host would serve properly as the owner.
 //!
-//! A host is unfit if most others cannot reach it, if it lacks a secret that another host has, or
-//! if it cannot write its tokens. A secret that all hosts lack makes none of them unfit, because no
-//! handover would help.
+//! A host is unfit if most others cannot reach it, if it lacks a secret or a plugin file that
+//! another host has, or if it cannot write its tokens. A secret or file that all hosts lack makes
+//! none of them unfit, because no handover would help.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use oncue_manager::Handle;
 use oncue_manager::contract::hosts::unreached_note;
+use oncue_manager::contract::plugin::UNSHARED;
 use oncue_runtime::Secrets;
 use oncue_server::Front;
 use oncue_store::cluster::{Condition, HostReport, Member, Roster};
@@ -28,6 +29,10 @@ const PRESENT: &str = "secrets-present";
 
 /// The host status key for the error that keeps a host from writing its access tokens file.
 pub(super) const TOKENS_FILE: &str = "tokens-file";
+
+/// A key in each host's status report. Its value lists the digests of the plugin files that the
+/// host lacks and cannot download from the database, separated by spaces.
+pub(super) const LOST_FILES: &str = "plugin-files-lost";
 
 /// The maximum number of secret names that hosts compare. This limits the size of the status that
 /// each host publishes.
@@ -139,8 +144,10 @@ impl Fitness {
             .filter(|host| host.nonce != self.member.nonce())
             .collect();
         let (unreached, secret) = (self.unreached(&others), self.missing_secret(&others));
-        let tokens = self.member.report().notes.remove(TOKENS_FILE);
-        unreached.or(secret).or(tokens)
+        let mut own = self.member.report();
+        let tokens = own.notes.remove(TOKENS_FILE);
+        let file = missing_file(&own, &others);
+        unreached.or(secret).or(tokens).or(file)
     }
 
     fn unreached(&mut self, others: &[&HostReport]) -> Option<String> {
@@ -175,4 +182,23 @@ impl Fitness {
             "the secret \"{name}\" is missing on this host, although another host has it"
         ))
     }
+}
+
+/// Returns the digests that `host` reports under [`LOST_FILES`].
+pub(super) fn lost_files(host: &HostReport) -> impl Iterator<Item = &str> {
+    let list = host.notes.get(LOST_FILES).map_or("", String::as_str);
+    list.split_whitespace()
+}
+
+fn missing_file(own: &HostReport, others: &[&HostReport]) -> Option<String> {
+    let digest = lost_files(own).find(|digest| {
+        // A host of an earlier release reports a missing file only as a problem with its plugins.
+        let problem = format!("{UNSHARED}plugins");
+        let mut hosts = others.iter().filter(|it| !it.notes.contains_key(&problem));
+        hosts.any(|host| lost_files(host).all(|lost| lost != *digest))
+    })?;
+    Some(format!(
+        "this host lacks the plugin file with the SHA-256 digest {digest}, which is missing or \
+         damaged in the database"
+    ))
 }

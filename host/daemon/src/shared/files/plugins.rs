@@ -10,8 +10,13 @@ use oncue_runtime::plugin::{FileStore, NewListing};
 use oncue_store::cluster::Member;
 
 use super::versions::VersionTracker;
+use crate::shared::fitness::{LOST_FILES, lost_files};
 
 const NAME: &str = "plugins";
+
+/// The maximum number of missing files in a host's status report. The host reports the others once
+/// it has received these.
+const MAX_LOST: usize = 64;
 
 pub(super) fn store(
     database: &Postgres,
@@ -19,7 +24,7 @@ pub(super) fn store(
     versions: Arc<VersionTracker>,
 ) -> Box<dyn FileStore> {
     Box::new(InDatabase {
-        files: Files::new(database),
+        files: Files::repairing(database, NAME),
         member,
         versions,
         last_seen: Timestamp::default(),
@@ -79,5 +84,22 @@ impl FileStore for InDatabase {
 
     fn report(&mut self, trouble: Option<String>) {
         self.member.note(&format!("{UNSHARED}{NAME}"), trouble);
+    }
+
+    fn report_lost(&mut self, digests: &[&str]) {
+        let list = digests[..digests.len().min(MAX_LOST)].join(" ");
+        let note = (!list.is_empty()).then_some(list);
+        self.member.note(LOST_FILES, note);
+    }
+
+    fn lost_elsewhere(&mut self) -> Vec<String> {
+        let roster = self.member.roster().unwrap_or_default();
+        let alive = roster.hosts.iter().filter(|row| roster.is_alive(row));
+        alive
+            .map(|row| &row.report)
+            .filter(|host| host.nonce != self.member.nonce())
+            .flat_map(lost_files)
+            .map(str::to_owned)
+            .collect()
     }
 }

@@ -48,6 +48,13 @@ pub trait FileStore: Send {
 
     /// Publishes this host's synchronisation problem to the other hosts. `None` clears it.
     fn report(&mut self, trouble: Option<String>);
+
+    /// Publishes the digests of the files that this host lacks and cannot download, so that other
+    /// hosts upload them again.
+    fn report_lost(&mut self, digests: &[&str]);
+
+    /// Returns the digests that other running hosts have passed to [`Self::report_lost`].
+    fn lost_elsewhere(&mut self) -> Vec<String>;
 }
 
 /// A request to replace the database's list of plugin files, for [`FileStore::write`]. The write
@@ -99,8 +106,10 @@ impl Listing {
         let mut listing: Self = serde_json::from_slice(bytes).map_err(|error| {
             io::Error::other(format!(
                 "the list of plugins in the database is damaged ({error}). To rebuild the list, \
-                 find the plugin list's row in the database table \"documents\" and empty the \
-                 column \"body\" of that row. The hosts then upload their plugin files again"
+                 run \"UPDATE documents SET revision = DEFAULT, body = '' WHERE name = 'plugins'\" \
+                 in the store's schema. The hosts then upload their plugin files again. If no host \
+                 is running, first start the one that ran most recently, because another host \
+                 could bring back an old plugin"
             ))
         })?;
         listing.files.retain(|name, _| plugin_file(name).is_some());

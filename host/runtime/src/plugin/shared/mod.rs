@@ -9,6 +9,7 @@ mod conflict;
 mod contents;
 mod listing;
 mod local;
+mod lost;
 mod precompile;
 mod sync;
 #[cfg(test)]

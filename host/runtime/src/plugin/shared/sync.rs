@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use super::conflict::{Found, Seen, judge, winners};
 use super::listing::{FileStore, Listing, MAX_FILES, NewListing, plugin_file};
 use super::local::Local;
-use super::{POLL, SharedPlugins, State, View, versions};
+use super::{POLL, SharedPlugins, State, View, lost, versions};
 use crate::plugin::bounds::{MAX_COMPONENT_BYTES, MAX_IGNORED, RESCAN};
 use crate::plugin::digest::Digest;
 use crate::plugin::storage::replace;
@@ -107,6 +107,8 @@ impl Synchronizer {
                 .difference(&logged)
                 .for_each(|text| warn!("{text}"));
             self.store.report(problems.first().cloned());
+            let digests: Vec<_> = self.lost.iter().map(Digest::as_str).collect();
+            self.store.report_lost(&digests);
             logged = problems;
             state = shared.state.lock();
             match done {
@@ -120,7 +122,20 @@ impl Synchronizer {
         }
     }
 
+    /// Uploads the files that the database has lost. The new revision makes hosts download them.
+    pub(super) fn upload_lost(&mut self) -> io::Result<()> {
+        let (store, contents) = (&mut *self.store, &self.shared.contents);
+        let uploaded = lost::upload(store, &self.listing, &self.lost, contents, &mut self.local)?;
+        if uploaded.is_empty() {
+            return Ok(());
+        }
+        self.write(self.listing.clone(), &uploaded, false)
+    }
+
     fn retry(&mut self) {
+        if let Err(error) = self.upload_lost() {
+            tracing::debug!(%error, "could not upload lost plugin files; retrying shortly");
+        }
         self.local.retry();
         self.unwritten.clear();
         self.fetched = None;
@@ -140,13 +155,7 @@ impl Synchronizer {
             .chain(self.scan_error.iter().map(|why| {
                 format!("\"{directory}\" cannot be read ({why}); the loaded plugins are unchanged")
             }))
-            .chain(self.lost.iter().map(|digest| {
-                format!(
-                    "this host cannot download a plugin file, because it is missing from the \
-                     database. Identify the file by its SHA-256 digest, {digest}. Move it out of \
-                     the plugins directory, then deploy the plugin again"
-                )
-            }))
+            .chain(self.lost.iter().map(lost::warning))
             .chain(error.map(|error| {
                 format!(
                     "plugin files cannot be synchronised with other hosts at the moment, so this \
@@ -443,8 +452,9 @@ impl Synchronizer {
         let mut is_changed = false;
         for name in self.names() {
             let shared = self.listing.content(&name).cloned();
-            if self.local.files.get(&name) != shared.as_ref() && !self.unwritten.contains_key(&name)
-            {
+            let is_lost = shared.as_ref().is_some_and(|it| self.lost.contains(it));
+            let is_outdated = self.local.files.get(&name) != shared.as_ref();
+            if is_outdated && !is_lost && !self.unwritten.contains_key(&name) {
                 match self.overwrite_local(&name) {
                     Ok(true) => {}
                     Ok(false) => continue,

@@ -13,6 +13,7 @@ struct Tables {
     revision: u32,
     listing: Vec<u8>,
     contents: BTreeMap<String, Vec<u8>>,
+    lost: Vec<String>,
 }
 
 #[derive(Clone, Default)]
@@ -63,6 +64,14 @@ impl FileStore for Memory {
     }
 
     fn report(&mut self, _trouble: Option<String>) {}
+
+    fn report_lost(&mut self, digests: &[&str]) {
+        self.0.lock().lost = digests.iter().copied().map(str::to_owned).collect();
+    }
+
+    fn lost_elsewhere(&mut self) -> Vec<String> {
+        self.0.lock().lost.clone()
+    }
 }
 
 impl Memory {
@@ -153,6 +162,12 @@ impl Host {
                 0
             };
         }
+        self
+    }
+
+    fn upload_lost(&mut self) -> &mut Self {
+        let sync = self.sync.as_mut().expect("running");
+        sync.upload_lost().expect("uploaded");
         self
     }
 
@@ -357,4 +372,24 @@ fn writing_back_keeps_a_file_private_and_a_link_in_use() {
     a.set(FILE, "3").run(&store);
     b.run(&store).set("release", "4").run(&store);
     assert_eq!(store.text(FILE).as_deref(), Some("4"));
+}
+
+#[test]
+fn a_lost_file_is_uploaded_again_by_a_host_that_has_it() {
+    let (mut store, mut a, _) = pair(WRITABLE);
+    store.0.lock().contents.clear();
+    let mut new = Host::new(WRITABLE);
+    assert!(new.run(&store).texts().is_empty());
+    store.report_lost(&[Digest::of(b"1").as_str()]);
+    a.run(&store).upload_lost();
+    assert_eq!(new.run(&store).texts(), ["1"]);
+}
+
+#[test]
+fn a_lost_file_is_uploaded_again_when_it_is_deployed_again() {
+    let (store, _, _) = pair(WRITABLE);
+    store.0.lock().contents.clear();
+    let mut new = Host::new(WRITABLE);
+    new.run(&store).set(FILE, "1").run(&store).upload_lost();
+    assert_eq!(store.text(FILE).as_deref(), Some("1"));
 }
