@@ -38,12 +38,41 @@ pub struct Document<'a> {
 
 /// File storage inside the PostgreSQL database, through which hosts share files such as plugins. It
 /// uses a dedicated connection.
-pub struct Files(Session);
+pub struct Files {
+    session: Session,
+    repairable: Option<Repairable>,
+}
+
+/// The last read or written revision of the document that [`Files::read`] repairs.
+struct Repairable {
+    name: &'static str,
+    revision: String,
+    body: Vec<u8>,
+}
 
 impl Files {
     #[must_use]
     pub fn new(database: &Postgres) -> Self {
-        Self(database.session())
+        Self {
+            session: database.session(),
+            repairable: None,
+        }
+    }
+
+    /// Creates a client whose [`Self::read`] writes the document `name` again if its length has
+    /// changed without a new revision. No host makes such a change, so the body is damaged.
+    ///
+    /// The caller must pass a revision as `known` only if the body of that revision was valid.
+    #[must_use]
+    pub fn repairing(database: &Postgres, name: &'static str) -> Self {
+        Self {
+            session: database.session(),
+            repairable: Some(Repairable {
+                name,
+                revision: String::new(),
+                body: Vec::new(),
+            }),
+        }
     }
 
     /// Returns the revision and body of the document `name`, or `None` if it has not changed since
@@ -52,14 +81,51 @@ impl Files {
     /// A document that was never written has an empty body.
     pub fn read(&mut self, name: &str, known: &str) -> io::Result<Option<(String, Vec<u8>)>> {
         let sql = "SELECT length(body), revision::text FROM documents WHERE name = $1";
-        let row = self.0.one(sql, &[&name])?;
+        let row = self.session.one(sql, &[&name])?;
+        let mut length = row.get::<_, i32>(0).unsigned_abs() as usize;
         if row.get::<_, &str>(1) == known {
-            return Ok(None);
+            let Some(repaired) = self.repair(name, known, length)? else {
+                return Ok(None);
+            };
+            length = repaired;
         }
-        let length = within_bound(name, row.get::<_, i32>(0).unsigned_abs() as usize)?;
+        let length = within_bound(name, length)?;
         let sql = "SELECT revision::text, body FROM documents WHERE name = $1";
-        let row = self.0.bulk(length, sql, &[&name])?.pop();
-        Ok(row.map(|row| (row.get(0), row.get(1))))
+        let row = self.session.bulk(length, sql, &[&name])?.pop();
+        let read: Option<(String, Vec<u8>)> = row.map(|row| (row.get(0), row.get(1)));
+        if let Some((revision, body)) = &read {
+            self.remember(name, revision, body);
+        }
+        Ok(read)
+    }
+
+    /// Writes the remembered body of `revision` again if it does not have the `stored` length.
+    /// Returns the length of that body, or `None` if no repair is needed or possible.
+    fn repair(&mut self, name: &str, revision: &str, stored: usize) -> io::Result<Option<usize>> {
+        let copy = self.repairable.as_ref();
+        let copy = copy.filter(|it| it.name == name && it.revision == revision);
+        // An empty copy may have been read after the damage.
+        let Some(copy) = copy.filter(|it| !it.body.is_empty() && it.body.len() != stored) else {
+            return Ok(None);
+        };
+        // The new revision makes hosts that have read the damaged body read the document again.
+        let sql = "UPDATE documents SET revision = DEFAULT, body = $2
+            WHERE name = $1 AND revision::text = $3";
+        let length = copy.body.len();
+        self.session
+            .bulk(length, sql, &[&name, &copy.body, &revision])?;
+        tracing::warn!(
+            "the list of {name} in the database was damaged ({stored} bytes instead of {length}), \
+             and has been written again"
+        );
+        Ok(Some(length))
+    }
+
+    fn remember(&mut self, name: &str, revision: &str, body: &[u8]) {
+        if let Some(copy) = self.repairable.as_mut().filter(|it| it.name == name) {
+            revision.clone_into(&mut copy.revision);
+            body.clone_into(&mut copy.body);
+        }
     }
 
     /// Replaces a stored document and returns its new revision. Returns `None` without writing if a
@@ -72,7 +138,7 @@ impl Files {
             AND ($6::bigint IS NULL OR $6 = (SELECT nonce FROM lease))
             RETURNING revision::text";
         let owner = new.owner.map(u64::cast_signed);
-        let rows = self.0.bulk(
+        let rows = self.session.bulk(
             within_bound(new.name, new.body.len())?,
             sql,
             &[
@@ -84,13 +150,18 @@ impl Files {
                 &owner,
             ],
         )?;
-        Ok(rows.first().map(|row| row.get(0)))
+        let written: Option<String> = rows.first().map(|row| row.get(0));
+        if let Some(revision) = &written {
+            self.remember(new.name, revision, new.body);
+        }
+        Ok(written)
     }
 
     /// Returns the store metadata saved under `name` by [`Self::record_fact`], if any.
     pub fn fact(&mut self, name: &str) -> io::Result<Option<String>> {
         let sql = "SELECT convert_from(body, 'UTF8') FROM documents WHERE name = $1";
-        Ok(self.0.query(sql, &[&name])?.first().map(|row| row.get(0)))
+        let rows = self.session.query(sql, &[&name])?;
+        Ok(rows.first().map(|row| row.get(0)))
     }
 
     /// Records a named piece of metadata about the store. An existing value is only replaced if
@@ -98,7 +169,8 @@ impl Files {
     pub fn record_fact(&mut self, name: &str, text: &str, overwrites: bool) -> io::Result<()> {
         let sql = "INSERT INTO documents (name, body) VALUES ($1, $2)
             ON CONFLICT (name) DO UPDATE SET body = $2 WHERE $3 AND documents.body <> $2";
-        let recorded = self.0.query(sql, &[&name, &text.as_bytes(), &overwrites]);
+        let body = text.as_bytes();
+        let recorded = self.session.query(sql, &[&name, &body, &overwrites]);
         recorded.map(drop)
     }
 
@@ -108,7 +180,8 @@ impl Files {
         let full = bytes.chunks_exact(PART);
         let last = full.remainder();
         for (part, bytes) in (0_i32..).zip(full.chain([last])) {
-            self.0.bulk(bytes.len(), sql, &[&digest, &part, &bytes])?;
+            self.session
+                .bulk(bytes.len(), sql, &[&digest, &part, &bytes])?;
         }
         Ok(())
     }
@@ -121,7 +194,7 @@ impl Files {
         let sql = "SELECT bytes FROM contents WHERE digest = $1 AND part = $2";
         let mut all = Vec::new();
         for part in 0_i32.. {
-            let rows = self.0.bulk(PART, sql, &[&digest, &part])?;
+            let rows = self.session.bulk(PART, sql, &[&digest, &part])?;
             let bytes: &[u8] = rows.first().map(|row| row.get(0)).unwrap_or_default();
             all.extend_from_slice(bytes);
             if bytes.len() < PART || all.len() as u64 > max {
@@ -139,7 +212,7 @@ impl Files {
             AND (digest, part) IN (SELECT digest, part FROM contents
                 WHERE uploaded < now() - interval '1 hour'
                 AND digest NOT IN (SELECT unnest(needs) FROM documents) LIMIT 32)";
-        self.0.query(sql, &[]).map(drop)
+        self.session.query(sql, &[]).map(drop)
     }
 }
 

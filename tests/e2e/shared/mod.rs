@@ -7,6 +7,7 @@ mod connecting;
 mod console_forms;
 mod copies;
 mod cycles;
+mod damaged_files;
 pub mod database;
 mod forwarding;
 mod full_database;

@@ -58,6 +58,12 @@ impl TokenSet {
         self.tokens.get_or_insert_default();
     }
 
+    /// Returns whether authentication has been set up, even if no token is left.
+    #[must_use]
+    pub fn is_required(&self) -> bool {
+        self.tokens.is_some()
+    }
+
     /// Returns the access tokens that this host should accept, or `None` if authentication has
     /// never been set up.
     ///

@@ -24,6 +24,10 @@ use crate::shared::joining::with_retries;
 
 const NAME: &str = "tokens";
 
+/// The name of the database record that marks a store as having had a token. Without it, an emptied
+/// token list would look like that of a new store, which needs no authentication.
+const MARKER: &str = "tokens-required";
+
 /// A key in the status report that each host publishes. Its value is the revision of the access
 /// token list that the host uses.
 const IN_EFFECT: &str = "tokens-revision";
@@ -38,6 +42,8 @@ struct Exchange {
     files: Files,
     revision: String,
     set: TokenSet,
+    /// Whether the database is known to have the [`MARKER`].
+    is_marked: bool,
     /// The local tokens file as it was after the last merge with the shared database. It is used to
     /// detect local edits. `None` forces another merge.
     merged: Option<Local>,
@@ -79,9 +85,10 @@ impl SharedTokens {
     pub(crate) async fn fetch(database: &Postgres, data: &Path) -> Result<Self, Failure> {
         let tokens = Self(Arc::new(Mutex::new(Exchange {
             path: Tokens::path(data),
-            files: Files::new(database),
+            files: Files::repairing(database, NAME),
             revision: String::new(),
             set: TokenSet::default(),
+            is_marked: false,
             merged: None,
             host: None,
             reported: String::new(),
@@ -221,8 +228,16 @@ impl Exchange {
 
     fn read(&mut self) -> io::Result<()> {
         if let Some((revision, body)) = self.files.read(NAME, &self.revision)? {
-            self.set = parse(&body)?;
-            (self.revision, self.merged) = (revision, None);
+            let mut set = parse(&body)?;
+            self.is_marked = self.files.fact(MARKER)?.is_some();
+            if self.is_marked {
+                set.require();
+            }
+            (self.set, self.revision, self.merged) = (set, revision, None);
+        }
+        if self.set.is_required() && !self.is_marked {
+            // A full database must not keep the tokens from taking effect. The next poll retries.
+            self.is_marked = self.files.record_fact(MARKER, "", false).is_ok();
         }
         Ok(())
     }
@@ -254,7 +269,11 @@ pub(super) fn edit(files: &mut Files, change: impl FnOnce(&mut TokenSet)) -> io:
     })?;
     let in_use = "a running host is changing the tokens in the database; stop all hosts of that \
         database, then try again";
-    written.map(drop).ok_or_else(|| io::Error::other(in_use))
+    written.ok_or_else(|| io::Error::other(in_use))?;
+    if set.is_required() {
+        files.record_fact(MARKER, "", false)?;
+    }
+    Ok(())
 }
 
 fn parse(body: &[u8]) -> io::Result<TokenSet> {
@@ -266,8 +285,10 @@ fn parse(body: &[u8]) -> io::Result<TokenSet> {
 
 fn damaged(error: serde_json::Error) -> io::Error {
     let text = format!(
-        "the tokens in the database are damaged ({error}). In table \"documents\", find the tokens \
-         row and clear its \"body\" column. The hosts then upload their own tokens again"
+        "the tokens in the database are damaged ({error}). In the store's schema, run \"UPDATE \
+         documents SET revision = DEFAULT, body = '' WHERE name = 'tokens'\". The running hosts \
+         then upload their tokens again. If no host is running, first start the one that ran most \
+         recently, because another host could bring back a revoked token"
     );
     io::Error::new(io::ErrorKind::Unsupported, text)
 }

@@ -1,0 +1,62 @@
+//! Damage to the shared tokens and plugin files in the database is repaired, and never turns
+//! authentication off.
+
+use std::fs;
+
+use super::database::Database;
+use super::hosts::{join, owner, start};
+use super::plugins::STEADY;
+use super::tokens::status;
+use crate::auth::token;
+use crate::host::Dirs;
+use crate::plugins::{MANIFEST, serves, version};
+use crate::wait::until;
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_running_host_repairs_the_token_list_and_an_emptied_list_admits_nobody() {
+    let database = Database::start();
+    let ([home], [a]) = start(&database.url(), &STEADY);
+    let admin = token(&home, &["admin", "--role", "admin"]);
+    until("the token to be shared", || {
+        database.psql("SELECT count(*) FROM oncue.documents WHERE name = 'tokens-required'") == "1"
+    });
+    let body = || database.psql("SELECT body FROM oncue.documents WHERE name = 'tokens'");
+    let damage = |body: &str| {
+        database.psql(&format!(
+            "UPDATE oncue.documents SET body = {body} WHERE name = 'tokens'"
+        ));
+    };
+    let whole = body();
+    for damaged in ["substr(body, 1, 30)", "''"] {
+        damage(damaged);
+        until("the repair", || body() == whole);
+    }
+
+    assert_eq!(a.stop(), 0);
+    damage("''");
+    let fresh = Dirs::new();
+    let b = join(&fresh, &database.url(), "b", &STEADY);
+    owner([&b]);
+    assert_eq!(status(&b, "none"), 401);
+    let _a = join(&home, &database.url(), "a", &STEADY);
+    until("the token to return", || status(&b, &admin) == 200);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_new_host_receives_plugin_files_whose_rows_were_deleted() {
+    let database = Database::start();
+    let ([home], [a]) = start(&database.url(), &STEADY);
+    a.define_plain("echo.out");
+    home.write("p.toml", MANIFEST);
+    home.write("p.wasm", version(1));
+    serves(&a, "p", &version(1));
+    database.psql("DELETE FROM oncue.contents");
+
+    let fresh = Dirs::new();
+    let _b = join(&fresh, &database.url(), "b", &STEADY);
+    until("the component to arrive", || {
+        fs::read(fresh.plugins().join("p.wasm")).ok() == Some(version(1))
+    });
+}
