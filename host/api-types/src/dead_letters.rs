@@ -128,7 +128,8 @@ api_types! {
         /// The number of dead letters skipped because they have expired.
         pub expired: u64,
         /// The number of dead letters imported without a full duplicate check. Their originals may
-        /// still be on a queue that the caller has no permission to browse. Absent if zero.
+        /// still be on a queue that the caller has no permission to browse, or have another id
+        /// after an import or a queue move. Absent if zero.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub unchecked: Option<u64>,
     }

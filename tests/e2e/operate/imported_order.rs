@@ -84,3 +84,14 @@ fn an_import_to_the_original_queue_does_not_speak_of_a_redrive() {
         "{talk}"
     );
 }
+
+#[test]
+fn an_import_warns_of_duplicates_if_the_message_has_had_another_id() {
+    let (_home, host) = with_queues();
+    put_batch(&host, 1, 1);
+    settle_next(&host, "q", "nack");
+    for is_repeated in [false, true] {
+        let talk = reimport_all(&host, DEAD);
+        assert_eq!(talk.contains("may duplicate"), is_repeated, "{talk}");
+    }
+}

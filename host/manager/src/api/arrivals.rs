@@ -16,12 +16,12 @@ use oncue_core::unit_of_work::{PendingPut, Put};
 use oncue_store::{CommitError, StoreError};
 
 use super::messages::check_takes;
-use super::original_put::FirstId;
 use super::overflow::Overflowing;
 use super::salvage::{Salvaged, salvage};
 use crate::contract::channel::SenderRights;
 use crate::contract::death_history;
 use crate::contract::error::ApiError;
+use crate::contract::original_put::FirstId;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::contract::reply::{self, NO_REQUEST, UNTAGGED};

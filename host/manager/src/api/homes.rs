@@ -15,13 +15,13 @@ use oncue_core::unit_of_work::{Adopted, Past, Unit, UsedKey};
 
 use super::arrivals::Arrivals;
 use super::handle::Homes;
-use super::original_put::FirstId;
 use crate::contract::channel::SenderRights;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::home::{
     Agreement, Cargo, HomeAnswer, HomeOrder, HomeRequest, HomeView, MoveOrder, MoveStep,
 };
+use crate::contract::original_put::FirstId;
 use crate::contract::put::MAX_TEXT;
 use crate::scheduler::consumed::consumed_row;
 use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;

@@ -15,19 +15,15 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use sha2::{Digest as _, Sha256};
 
 use super::handle::DeadLetters;
-use super::original_put::{FIRST_ID, FirstId};
 use super::resend::resend_target;
 use crate::contract::error::ApiError;
+use crate::contract::original_put::{FIRST_ID, FirstId, IMPORTED_FROM};
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::put::IMPORT_KEY_PREFIX;
 use crate::contract::status::VisibleQueues;
 use crate::queues::QueueState;
 use crate::queues::databases::identity::has_record_of;
 use crate::queues::declared::{RedriveRoom, is_retry_queue};
-
-/// The message property in which an imported dead letter keeps the id that it had before its
-/// export.
-pub(super) const IMPORTED_FROM: &str = "oncue-imported-from";
 
 /// How long an imported message's idempotency key is kept (one year), in milliseconds.
 const REMEMBERED: Millis = 366 * 24 * 3_600_000;
@@ -54,8 +50,8 @@ pub struct Imported {
     /// The number skipped because an earlier import already added them.
     pub repeated: u64,
     pub expired: u64,
-    /// The number of messages that were imported without a full check for duplicates, because the
-    /// caller may not browse all the queues involved.
+    /// The number of messages that were imported without a full check for duplicates. The caller
+    /// may not browse all the queues involved, or a copy may exist under another id.
     pub unchecked: u64,
 }
 
@@ -96,7 +92,7 @@ impl DeadLetters<'_> {
         };
         let mut counts = Imported::default();
         let (mut puts, mut new, mut first_ids) = (Vec::new(), Vec::new(), Vec::new());
-        let backout_queues = self.backout_queues();
+        let (backout_queues, mut is_unchecked) = (self.backout_queues(), Vec::new());
         for mut letter in letters {
             self.check_holder(queue, &letter.record.queue)?;
             check_retention(&state, &letter)?;
@@ -112,6 +108,7 @@ impl DeadLetters<'_> {
                 counts.repeated += 1;
             } else {
                 self.check_no_second_commit(queue, &letter)?;
+                is_unchecked.push(self.may_have_other_id(&places, &letter));
                 let mut options = std::mem::take(&mut letter.options);
                 first_ids.push(FirstId::of(letter.id, &options.properties));
                 let properties = &mut options.properties;
@@ -137,10 +134,23 @@ impl DeadLetters<'_> {
         counts.repeated += repeated;
         counts.imported = answers.len() as u64 - repeated;
         // The count must not reveal whether a hidden queue has dead letters.
-        if !browsable.is_unrestricted() {
-            counts.unchecked = counts.imported;
-        }
+        let unchecked = answers
+            .iter()
+            .zip(is_unchecked)
+            .filter(|(answer, is_unchecked)| {
+                !answer.repeated && (*is_unchecked || !browsable.is_unrestricted())
+            });
+        counts.unchecked = unchecked.count() as u64;
         Ok(counts)
+    }
+
+    /// Returns whether a copy of `letter` could be on one of `places` under another id. That is so
+    /// if the message was imported before, or if a move may have renumbered its queue.
+    fn may_have_other_id(self, places: &[QueueName], letter: &ExportedLetter) -> bool {
+        let mut names = letter.options.properties.iter().map(|(name, _)| name);
+        let mut queues = places.iter().filter_map(|it| self.shared.queue_state(it));
+        names.any(|name| name == IMPORTED_FROM || name == FIRST_ID)
+            || queues.any(|queue| queue.attributes.load().home.is_some())
     }
 
     /// Fails if importing `letter` to `queue` could run its handler's database transaction twice.
@@ -327,8 +337,7 @@ impl DeadLetters<'_> {
             .is_none_or(|time| skew.to_steady(time) > now)
         {
             first_id.with_inexact_time().store(header);
-        } else if first_id != FirstId::Current(letter.id) {
-            // After a first import, `IMPORTED_FROM` already has the first id.
+        } else {
             first_id.store(header);
         }
         let is_from_here = letter.id.origin == header.id.origin;

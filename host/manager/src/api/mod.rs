@@ -29,7 +29,6 @@ mod lineage;
 mod loading;
 mod messages;
 mod metrics;
-mod original_put;
 mod overflow;
 mod pending_puts;
 mod plugins;

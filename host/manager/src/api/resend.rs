@@ -12,12 +12,11 @@ use oncue_core::time::Millis;
 use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 
 use super::handle::{Messages, stopping};
-use super::import::IMPORTED_FROM;
 use super::messages::{ClaimedMessages, in_use, is_in_flight};
-use super::original_put::FIRST_ID;
 use crate::contract::amqp::{own_expiry, resent};
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::scope_to_original;
+use crate::contract::original_put::{FIRST_ID, IMPORTED_FROM};
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::reply::{NO_REQUEST, is_reply_queue, request_of};
 use crate::queues::declared::RedriveRoom;

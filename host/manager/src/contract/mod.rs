@@ -19,6 +19,7 @@ pub mod hosts;
 pub mod idempotency;
 pub mod link;
 pub mod numbers;
+pub(crate) mod original_put;
 pub mod plugin;
 pub mod port;
 pub mod probe;

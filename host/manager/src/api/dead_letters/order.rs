@@ -1,7 +1,7 @@
 //! Finds the dead letters that a redrive would place behind later messages of their group.
 //!
-//! A redriven message takes its place by its id. A dead letter that was imported, or whose backout
-//! queue was moved, has a new id, so its [`OriginalPut`] must prove that this place is right.
+//! A redriven message takes its place by its id. If a dead letter has a new id, for example after
+//! an import, its [`OriginalPut`] must prove that this place is right.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use oncue_core::names::QueueName;
 use super::selection::{MessageGroup, Selection};
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
-use crate::api::original_put::OriginalPut;
 use crate::contract::error::ApiError;
+use crate::contract::original_put::OriginalPut;
 
 /// The minimum number of pages to scan when a redrive searches a queue for newer messages of the
 /// same message group.

@@ -16,8 +16,8 @@ use super::selection::{MessageGroup, Selection, first_group_of, group_of};
 use super::skips::{SkipReason, has_place_in_group};
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
-use crate::api::original_put::OriginalPut;
 use crate::contract::error::ApiError;
+use crate::contract::original_put::OriginalPut;
 use crate::queues::redriven::RESENT_FROM;
 
 /// The maximum number of dead letters whose positions one redrive keeps in memory.
@@ -34,7 +34,7 @@ struct Group {
     members: Vec<(Sequence, OriginalPut)>,
     oldest: Option<Sequence>,
     newest_copy: Option<Sequence>,
-    /// Whether a member got a new id from an import or a transfer.
+    /// Whether a member has had another id.
     has_new_id: bool,
     /// Whether members were omitted because of [`MAX_MEMBERS`].
     is_truncated: bool,

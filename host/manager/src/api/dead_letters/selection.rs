@@ -13,8 +13,8 @@ use super::skips::has_place_in_group;
 use super::{DeadLetterFilter, DeadLettersDone};
 use crate::api::bulk::{BULK_PAGE, MAX_BULK_PAGES, check_none_damaged, interrupted};
 use crate::api::handle::DeadLetters;
-use crate::api::original_put::OriginalPut;
 use crate::contract::error::ApiError;
+use crate::contract::original_put::OriginalPut;
 
 /// A source queue and the name of a message group on that queue.
 pub(super) type MessageGroup = (QueueName, String);
@@ -56,7 +56,7 @@ impl Selection {
             self.oldest
                 .insert(id.sequence, (id, record.queue.clone(), group));
             if filter.ids.is_empty()
-                && has_place_in_group(message, record)
+                && filter.frees(record)
                 && let Some(group) = group_of(message, record)
             {
                 let put = OriginalPut::of(&message.header);

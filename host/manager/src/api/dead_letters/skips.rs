@@ -9,7 +9,7 @@ use oncue_core::names::QueueName;
 use super::{DeadLetterFilter, DeadLettersDone};
 use crate::api::bulk::is_being_cleared;
 use crate::api::handle::DeadLetters;
-use crate::api::import::IMPORTED_FROM;
+use crate::contract::original_put::{IMPORTED_FROM, OriginalPut};
 use crate::queues::QueueState;
 use crate::tasks::request_marks::is_marked;
 
@@ -36,8 +36,8 @@ pub enum SkipReason {
 // The explanations for the skips that protect the order of a message group.
 const REORDERS_GROUP: &str = "\
     a redrive could reorder the message's group. The message could arrive behind \
-    later messages of the group, because it cannot regain its position in a remote or \
-    moving queue, or after it was imported or moved. To redrive anyway, select the \
+    later messages of the group, because it cannot regain its position in a remote, \
+    moving or retry queue, or because it has a new id. To redrive anyway, select the \
     messages by id";
 const AWAITS_RESENT_COPY: &str = "\
     the original queue has a resent copy that may belong before this message in its \
@@ -45,8 +45,8 @@ const AWAITS_RESENT_COPY: &str = "\
     others, repeat the redrive when the copy has been handled. Waiting messages of \
     the group will then go first, even later ones";
 const UNCERTAIN_ORDER: &str = "\
-    the order of the message's group is uncertain, because a resent copy or an \
-    imported or moved message may belong before or between its dead letters. \
+    the order of the message's group is uncertain, because a resent copy or a \
+    message with a new id may belong before or between its dead letters. \
     Redrive them by id, one at a time and in the right order. Wait until each has \
     been handled before you redrive the next";
 
@@ -197,7 +197,7 @@ impl DeadLetters<'_> {
         if filter.ids.is_empty() && self.shared.needs_confirmed_redrive(&origin, message) {
             return Err(SkipReason::RepeatsTransaction);
         }
-        if filter.ids.is_empty() && self.loses_place_in_group(message, record) {
+        if filter.ids.is_empty() && self.loses_place_in_group(&origin, message, record) {
             return Err(SkipReason::ReordersGroup);
         }
         Ok(origin)
@@ -272,31 +272,49 @@ impl DeadLetters<'_> {
         self.needs_key_check(message) && sent.all_routing_keys().iter().any(is_forbidden)
     }
 
-    /// Returns whether a redrive could break the order of the dead letter's message group, because
-    /// its source queue is on or moving to another queue manager.
-    fn loses_place_in_group(self, message: &Message, record: &DeadLetter) -> bool {
-        // A group is delivered in order of message id, and the other manager assigns a new id. This
-        // manager cannot see whether newer messages of the group are already waiting there.
-        if !has_place_in_group(message, record) {
+    /// Returns whether a redrive to `origin` would give a grouped dead letter a new id, which puts
+    /// it behind the later messages of its group.
+    fn loses_place_in_group(
+        self,
+        origin: &QueueState,
+        message: &Message,
+        record: &DeadLetter,
+    ) -> bool {
+        if message.header.group.is_none() || is_set_aside_by_channel(message, record) {
             return false;
         }
+        // Another manager assigns a new id too. This manager cannot see whether newer messages of
+        // the group are already waiting there.
         let queue = self.shared.localized(&record.queue);
         queue.is_remote()
             || self.shared.home_elsewhere(&queue).is_some()
             || self.shared.check_no_move(&queue).is_err()
+            || self.shared.needs_fresh_ttl(origin, message)
     }
 }
 
-/// Returns whether a dead letter has a position in the delivery order of a message group.
-///
-/// Returns `false` if the message has no group, or if it was dead-lettered in transit and never
-/// enqueued.
-pub(super) fn has_place_in_group(message: &Message, record: &DeadLetter) -> bool {
+/// Returns whether a channel dead-lettered a message in transit. A channel sets the later messages
+/// of the group aside too, so a redrive can send the group in order under new ids.
+fn is_set_aside_by_channel(message: &Message, record: &DeadLetter) -> bool {
     use DeadLetterReason::{HopLimit, InDoubt, NotPermitted, Undeliverable};
 
-    // A message that never reached its queue has no place there to lose.
-    let never_arrived = matches!(record.reason, HopLimit)
-        || (record.task.is_none()
-            && matches!(record.reason, Undeliverable | NotPermitted | InDoubt));
-    message.header.group.is_some() && !never_arrived
+    let put = OriginalPut::of(&message.header);
+    let is_channel_record = record.task.is_none() && record.process.is_none();
+    is_channel_record
+        && match record.reason {
+            // The receiver refused the message.
+            Undeliverable | NotPermitted | HopLimit => put.is_new_arrival(),
+            // An operator reset the sender.
+            InDoubt => !put.has_new_id(),
+            _ => false,
+        }
+}
+
+/// Returns whether a dead letter's position in its group constrains the group's other dead letters.
+///
+/// This is true whatever the reason, except that a sender without permission must not be able to
+/// block the messages of other senders.
+pub(super) fn has_place_in_group(message: &Message, record: &DeadLetter) -> bool {
+    let is_forbidden = record.reason == DeadLetterReason::NotPermitted && record.task.is_none();
+    message.header.group.is_some() && !is_forbidden
 }

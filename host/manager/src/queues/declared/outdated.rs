@@ -14,6 +14,7 @@ use oncue_core::unit_of_work::{Disposition, Put};
 
 use super::tally::Tally;
 use super::{DeclaredQueue, Reservations};
+use crate::contract::original_put::FirstId;
 use crate::queues::ManagerState;
 
 impl DeclaredQueue {
@@ -74,14 +75,16 @@ impl ManagerState {
     ) -> Put {
         reservations.note_discard(queue, reason, true);
         reservations.tallies.push(Tally::Undeliverable);
+        let mut kept = Header {
+            id: self.store.next_id(),
+            expires: None,
+            persistent: true,
+            ..header.clone()
+        };
+        FirstId::carry_over(header, &mut kept);
         Put {
             queue: QueueName::dead_letter(),
-            header: Header {
-                id: self.store.next_id(),
-                expires: None,
-                persistent: true,
-                ..header.clone()
-            },
+            header: kept,
             body: body.clone(),
             due: None,
             dead_letter: Some(self.outdated_record(queue, reason)),

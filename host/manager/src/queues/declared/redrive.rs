@@ -9,6 +9,7 @@ use oncue_core::unit_of_work::Put;
 
 use super::admission::stored_priority;
 use crate::contract::error::ApiError;
+use crate::contract::original_put::FirstId;
 use crate::queues::redriven::mark_redriven;
 use crate::queues::{ManagerState, QueueState};
 
@@ -95,6 +96,14 @@ impl ManagerState {
         self.is_restored(message) && self.unaccepted_database().is_some()
     }
 
+    /// Returns whether a redrive to `queue` gives a dead letter a new id, because a retry queue
+    /// must start the message's time to live.
+    pub(crate) fn needs_fresh_ttl(&self, queue: &QueueState, message: &Message) -> bool {
+        let is_new = message.dead_letter.as_deref().is_some_and(never_arrived);
+        would_be_stranded(queue, message)
+            || (is_new && is_retry_queue(queue) && !self.is_restored(message))
+    }
+
     /// Builds a modified copy of a dead letter to redrive to `queue`, or returns `None` if the
     /// original can be moved unchanged.
     ///
@@ -116,12 +125,12 @@ impl ManagerState {
         let priority = scaled_priority(queue, &message.header);
         // A new id would put the message behind the later messages of its group.
         let needs_priority = priority != message.header.priority && message.header.group.is_none();
-        let needs_rules = never_arrived(record) && (is_retry_queue(queue) || needs_priority);
+        let needs_rules = never_arrived(record) && needs_priority;
         // An inbox table still needs the id after the restore has been accepted.
         let keeps_id = self.is_restored(message);
         let due = record.due_after(self.now());
         let is_replaced =
-            due.is_some() || would_be_stranded(queue, message) || (needs_rules && !keeps_id);
+            due.is_some() || self.needs_fresh_ttl(queue, message) || (needs_rules && !keeps_id);
         // A handler's transactions and requests are deduplicated by the message's id.
         let may_change_id = !keeps_id && record.task.is_none() && message.header.group.is_none();
         let needs_persistence = queue.is_quorum() && !message.header.persistent && may_change_id;
@@ -129,6 +138,7 @@ impl ManagerState {
             return Ok(None);
         }
         let mut put = self.replacement(message, queue.name.clone())?;
+        FirstId::carry_over(&message.header, &mut put.header);
         put.due = due;
         queue.apply_priority(&mut put.header);
         if record.expired {

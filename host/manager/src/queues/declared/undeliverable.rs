@@ -8,6 +8,7 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Put;
 
 use crate::contract::error::ApiError;
+use crate::contract::original_put::FirstId;
 use crate::queues::ManagerState;
 use crate::queues::route::Route;
 
@@ -85,6 +86,7 @@ impl ManagerState {
         let mut header = header.clone();
         envelope::keep_correlation(&mut header);
         let mut kept = self.keep_for(queue, (&header, body), detail);
+        FirstId::carry_over(&header, &mut kept.header);
         // The copy has a new id, under which a database could commit a restored message again.
         let mut doubtful = Put {
             queue: queue.clone(),

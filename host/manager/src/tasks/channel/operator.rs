@@ -11,6 +11,7 @@ use super::Sender;
 use super::doubtful::Candidate;
 use crate::contract::channel::{BATCH_BYTES, ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
+use crate::contract::original_put::FirstId;
 
 impl Sender<'_> {
     /// Performs an operator's action on the channel, and returns the number of messages moved to
@@ -192,6 +193,8 @@ impl Sender<'_> {
                 && let Some(opened) = envelope::open(&mut put.header)
             {
                 record.queue = opened.to;
+            } else {
+                FirstId::carry_over(&message.header, &mut put.header);
             }
             put.dead_letter = Some(record);
             unit.puts.push(put);

@@ -10,6 +10,7 @@ mod interruptions;
 mod length;
 mod lifetime;
 mod limits;
+mod redrive_order;
 mod redrives;
 mod repairs;
 mod replies;

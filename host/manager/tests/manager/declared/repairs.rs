@@ -11,6 +11,7 @@ use oncue_store::Store as _;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 
 use super::declare;
+use super::redrive_order::check_kept_member_is_skipped;
 use crate::rig::Rig;
 
 fn open(home: &Path, accept_loss: bool) -> Arc<EmbeddedStore> {
@@ -151,6 +152,15 @@ fn a_remote_put_under_the_guard_is_marked_if_it_gets_a_default_expiry() {
         let is_marked = properties.any(|(name, _)| name == "oncue-report-expiry");
         assert_eq!(is_marked, is_damaged);
     }
+}
+
+#[test]
+fn a_group_member_that_the_guard_kept_is_not_redriven_behind_a_later_one() {
+    let home = tempfile::tempdir().expect("a directory");
+    create_repaired(home.path(), true);
+    let (mut rig, store) = start(home.path());
+    check_kept_member_is_skipped(&mut rig, "ttl");
+    store.close();
 }
 
 #[test]

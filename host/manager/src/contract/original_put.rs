@@ -1,4 +1,4 @@
-//! Tracks where a grouped message belongs after an import or a transfer has given it a new id.
+//! Tracks where a grouped message belongs after the host has given it a new id.
 //!
 //! A group is delivered in order of id. A message that gets a new id therefore keeps its first id
 //! in a property. The property also names the message's current id, so it has no effect on another
@@ -7,15 +7,18 @@
 use oncue_core::message::{Header, MessageId};
 use oncue_core::time::Timestamp;
 
-use super::import::IMPORTED_FROM;
 use crate::contract::put::{MAX_PROPERTIES, MAX_PROPERTY_BYTES};
 
+/// The message property in which an imported dead letter keeps the id that it had before its
+/// export.
+pub(crate) const IMPORTED_FROM: &str = "oncue-imported-from";
+
 /// The property that stores a [`FirstId`], as `CURRENT-ID KIND [FIRST-ID]`.
-pub(super) const FIRST_ID: &str = "oncue-first-id";
+pub(crate) const FIRST_ID: &str = "oncue-first-id";
 
 /// The id with which a message entered its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FirstId {
+pub(crate) enum FirstId {
     /// The message has never had another id.
     Current(MessageId),
     /// The message has a new id, and its put time was preserved.
@@ -27,11 +30,18 @@ pub(super) enum FirstId {
 
 impl FirstId {
     /// Returns the first id of the message that has the given `id` and `properties`.
-    pub(super) fn of(id: MessageId, properties: &[(String, String)]) -> Self {
+    pub(crate) fn of(id: MessageId, properties: &[(String, String)]) -> Self {
         let value = |name: &str| properties.iter().find(|it| it.0 == name).map(|it| &it.1);
         let stored = value(FIRST_ID).and_then(|text| Self::parse(text, id));
-        let imported = || Some(Self::Exact(value(IMPORTED_FROM)?.parse().ok()?));
+        // Without `FIRST_ID`, an application may have copied this property from another message.
+        let imported = || value(IMPORTED_FROM).map(|_| Self::Unknown);
         stored.or_else(imported).unwrap_or(Self::Current(id))
+    }
+
+    /// Records in `copy`, which replaces `original` under a new id, where the message belongs in
+    /// its group.
+    pub(crate) fn carry_over(original: &Header, copy: &mut Header) {
+        Self::of(original.id, &original.properties).store(copy);
     }
 
     /// Parses the property's value. Returns `None` unless it describes the message `current`.
@@ -61,13 +71,13 @@ impl FirstId {
     }
 
     /// Returns the value for a message whose put time has been replaced with an estimate.
-    pub(super) fn with_inexact_time(self) -> Self {
+    pub(crate) fn with_inexact_time(self) -> Self {
         self.id().map_or(Self::Unknown, Self::Inexact)
     }
 
     /// Stores this value in `header`, which has the message's new id. Does nothing if the message
     /// has no group.
-    pub(super) fn store(self, header: &mut Header) {
+    pub(crate) fn store(self, header: &mut Header) {
         if header.group.is_none() {
             return;
         }
@@ -91,7 +101,7 @@ impl FirstId {
 
 /// The evidence of a message's position in its group.
 #[derive(Clone, Copy)]
-pub(super) struct OriginalPut {
+pub(crate) struct OriginalPut {
     time: Timestamp,
     first: FirstId,
     /// Whether a channel delivered the message, and so estimated its put time.
@@ -99,7 +109,7 @@ pub(super) struct OriginalPut {
 }
 
 impl OriginalPut {
-    pub(super) fn of(header: &Header) -> Self {
+    pub(crate) fn of(header: &Header) -> Self {
         let sender = header.put_by.as_deref();
         Self {
             time: header.put_time,
@@ -109,12 +119,17 @@ impl OriginalPut {
     }
 
     /// Returns whether the message has had another id.
-    pub(super) fn has_new_id(self) -> bool {
+    pub(crate) fn has_new_id(self) -> bool {
         !matches!(self.first, FirstId::Current(_))
     }
 
+    /// Returns whether a channel brought the message here, with no earlier position in its group.
+    pub(crate) fn is_new_arrival(self) -> bool {
+        self.is_from_channel && !self.has_new_id()
+    }
+
     /// Returns whether this message provably belongs before `next`, whose current id is higher.
-    pub(super) fn precedes(self, next: Self) -> bool {
+    pub(crate) fn precedes(self, next: Self) -> bool {
         if !next.has_new_id() {
             // `next` entered the group when this message already existed. The times can still
             // reveal a move that left no property, such as one by an earlier release.
@@ -174,5 +189,7 @@ mod tests {
         let properties = [(FIRST_ID.to_owned(), format!("{own} inexact {first}"))];
         assert_eq!(FirstId::of(own, &properties), Inexact(first));
         assert_eq!(FirstId::of(other, &properties), Current(other));
+        let imported = [(IMPORTED_FROM.to_owned(), first.to_string())];
+        assert_eq!(FirstId::of(other, &imported), Unknown);
     }
 }
