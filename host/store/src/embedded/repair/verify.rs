@@ -55,8 +55,8 @@ pub struct Verdict {
 
 impl EmbeddedStore {
     /// Verifies every file and row of the store in `path`, and compares the queue counts with the
-    /// messages. It changes no data, but deletes tables that a crash left unfinished. If the
-    /// store is intact, it is no longer marked as damaged.
+    /// messages. It changes no data, but deletes tables that a crash left unfinished. It also
+    /// marks the store as damaged, or removes that mark if the store is intact.
     ///
     /// # Errors
     /// Fails if the store is in use, has a newer format or cannot be read at all. Damage is
@@ -72,6 +72,8 @@ impl EmbeddedStore {
         }
         if verdict.faults.is_empty() {
             dir.clear_damage_mark();
+        } else {
+            dir.mark_damage();
         }
         let repairs = dir.archive.folders();
         verdict.repair_folders = repairs.map_err(|error| dir.disk_error(error))?;
