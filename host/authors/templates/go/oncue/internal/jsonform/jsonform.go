@@ -24,5 +24,15 @@ func hasOnlyUnexportedFields(value any) bool {
 	}
 	held := reflect.Indirect(reflect.ValueOf(value))
 	return held.Kind() == reflect.Struct && !held.IsZero() &&
-		!slices.ContainsFunc(reflect.VisibleFields(held.Type()), reflect.StructField.IsExported)
+		!slices.ContainsFunc(reflect.VisibleFields(held.Type()), isEncoded)
+}
+
+// isEncoded reports whether JSON can have a field. An embedded struct is replaced by its own fields.
+func isEncoded(field reflect.StructField) bool {
+	held := field.Type
+	if held.Kind() == reflect.Pointer {
+		held = held.Elem()
+	}
+	isFlattened := field.Anonymous && held.Kind() == reflect.Struct && field.Tag.Get("json") == ""
+	return field.IsExported() && !isFlattened
 }
