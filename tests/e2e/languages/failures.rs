@@ -184,7 +184,13 @@ fn a_size_build_of_componentize_qjs_0_5_is_guarded() {
     let text = fs::read_to_string(&settings).expect("the project");
     fs::write(settings, text.replace("build = \"componentize-qjs", tool)).expect("written");
     let project = build_from(place.path(), "javascript-fails-0.5");
-    let bodies = ["awaits", "throws in async", "waits for ever", "queues"];
+    let bodies = [
+        "awaits",
+        "throws in async",
+        "waits for ever",
+        "pending",
+        "queues",
+    ];
     let failures = bodies.map(|body| dropped(body.as_bytes()));
     check_project("javascript", &project, &failures, draws_anew);
 }
@@ -216,6 +222,7 @@ fn the_javascript_failures_are_readable() {
         dropped(b"awaits"),
         dropped(b"throws in async"),
         dropped(b"waits for ever"),
+        dropped(b"pending"),
         dropped(b"queues"),
     ];
     check_then("javascript", &["componentize-qjs"], &failures, draws_anew);
@@ -277,6 +284,11 @@ fn the_python_failures_are_readable() {
             body: b"async",
             outcome: "retry",
             words: &["works_later", "never awaited"],
+        },
+        Failure {
+            body: b"generator",
+            outcome: "retry",
+            words: &["yields_later", "never awaited"],
         },
     ];
     check("python", &["componentize-py"], &failures);

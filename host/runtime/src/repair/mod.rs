@@ -23,7 +23,7 @@ pub(crate) mod quickjs;
 ///
 /// Increment it when you change the output of this module, `merge`, `plugin::adapt` or
 /// `plugin::introspect`, or when you change the WASI adapter.
-pub(crate) const VERSION: u32 = 3;
+pub(crate) const VERSION: u32 = 4;
 
 /// The maximum depth to which nested components are searched for Go and QuickJS modules to patch.
 /// Composing components normally creates only a few levels.

@@ -23,7 +23,7 @@ fn a_change_of_the_adaptation_comes_with_a_new_version() {
     assert_eq!(
         (VERSION, made.as_str()),
         (
-            3,
+            4,
             "1a99de9c1ba4e782ebc9c2e66c495a9ad1e2b57c6177bf3c5902a29c476bb363"
         ),
         "caches hold what the version before made: raise VERSION, then note both here"
@@ -90,7 +90,12 @@ const QUICKJS: &str = r#"(component (core module
   (import "env" "__stack_pointer" (global (mut i32)))
   (memory 1) (global i32 (i32.const 0)) (data (i32.const 0) "<arg_var>")
   (func (export "wit_dylib_export_call"))
+  (func (export "wit_dylib_export_finish") (param i32 i32))
+  (func $from_constructor (param i32 i64 i32) (result i64) (i64.const 0))
+  (func $create (param i32 i64 i32) (result i64)
+    (call $from_constructor (local.get 0) (local.get 1) (i32.const 52)))
   (func $settle (param i32 i64 i64 i32)
+    (drop (i32.ne (i32.load16_u (local.get 0)) (i32.const 52)))
     (drop (select (i32.const 2) (i32.const 1) (local.get 3)))
     (drop (call $enqueue (local.get 0) (local.get 0) (local.get 0) (local.get 0))))
   (func $then (param i32 i64 i32 i32) (result i32)
@@ -121,11 +126,17 @@ fn a_quickjs_runtime_in_which_a_function_is_not_found_is_reported() {
     for (known, changed) in [
         ("(i32.const 2)", "(i32.const 3)"),
         ("(func $then", second_then),
+        ("i32.load16_u", "i32.load"),
+        (
+            "(local.get 1) (i32.const 52)",
+            "(local.get 1) (i32.const 9)",
+        ),
+        ("export_finish", "export_end"),
         ("0x2545f4914f6cdd1d", "5"),
         ("wall-clock", "system-clock"),
     ] {
         let warning = warning(known, changed).expect(known);
         assert!(warning.contains("componentize-qjs"), "{warning}");
     }
-    assert_eq!(warning("wit_dylib_export_call", "embeds-it-itself"), None);
+    assert_eq!(warning("wit_dylib", "embeds-it-itself"), None);
 }

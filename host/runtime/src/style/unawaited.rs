@@ -85,7 +85,12 @@ pub(super) fn is_python(pre: &InstancePre<Guest>) -> bool {
 pub(super) fn check(log: &Log) -> Result<(), Failure> {
     let errors = log.error_tail();
     let dropped = errors.lines().find_map(|line| {
-        let (_, rest) = line.split_once(": RuntimeWarning: coroutine '")?;
+        let (_, subject) = line.split_once(": RuntimeWarning: coroutine ")?;
+        // `asend` and `anext` run an asynchronous generator. The same warning about `aclose` is
+        // ignored, because asyncio can cause it when it cleans up an abandoned generator.
+        let rest = subject
+            .strip_prefix('\'')
+            .or_else(|| subject.strip_prefix("method 'asend' of '"))?;
         rest.strip_suffix(WARNING_END)
     });
     let Some(name) = dropped else {

@@ -1,6 +1,8 @@
 """Fails in the way that the body says: "panic", "oom", any body that is no UTF-8. A body that
 starts with "huge" is taken to pieces, as far as the language's speed goes."""
 
+from collections.abc import AsyncGenerator
+
 from wit_world import exports
 from wit_world.imports import queues
 from wit_world.imports.types import Content_Text, Message, PutOptions
@@ -24,11 +26,18 @@ class OnMessage(exports.OnMessage):
             weighs(message, text)
         elif text == "async":
             return works_later()
+        elif text == "generator":
+            return yields_later().asend(None)
         return None
 
 
 async def works_later() -> None:
     """Never runs: this sample is built without the entry module of the template."""
+
+
+async def yields_later() -> AsyncGenerator[None, None]:
+    """Never runs, for the same reason."""
+    yield
 
 
 def panics() -> None:

@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 
 use wasm_encoder::SectionId;
 use wasmparser::ValType::{I32, I64};
-use wasmparser::{FuncType, FunctionBody, Import, Operator, TypeRef, ValType};
+use wasmparser::{
+    Export, ExternalKind, FuncType, FunctionBody, Import, Operator, TypeRef, ValType,
+};
 
 use super::super::binary::Binary;
 
@@ -26,9 +28,10 @@ const DOUBLE_ONE: i64 = 0x3ff0_0000_0000_0000;
 /// A promise helper has at most this many callers. General-purpose helpers have a dozen or more.
 const MAX_HELPER_CALLERS: usize = 8;
 
-/// The imports and functions of the QuickJS runtime module.
+/// The imports, exports and functions of the QuickJS runtime module.
 pub(super) struct Runtime<'a> {
     imports: Vec<Import<'a>>,
+    exports: Vec<Export<'a>>,
     functions: Vec<Function>,
     pub(super) imported_functions: u32,
     pub(super) imported_globals: u32,
@@ -56,6 +59,14 @@ struct Marks {
     ///
     /// For QuickJS's `js_math_random`, this locates `ctx->random_state`.
     first_field: Option<u64>,
+    /// The first constant that the function compares with a 16-bit field.
+    ///
+    /// For `fulfill_or_reject_promise`, this is the class ID `JS_CLASS_PROMISE`.
+    checked_class: Option<i32>,
+    /// The first constant that the function passes to a callee after its own second parameter.
+    ///
+    /// For `js_promise_new`, this is the class ID in `js_create_from_ctor(ctx, new_target, class)`.
+    created_class: Option<i32>,
 }
 
 impl<'a> Runtime<'a> {
@@ -74,6 +85,7 @@ impl<'a> Runtime<'a> {
         });
         Some(Self {
             imports,
+            exports: module.items(SectionId::Export).unwrap_or_default(),
             functions: functions.collect::<Option<_>>()?,
             imported_functions,
             imported_globals,
@@ -124,6 +136,24 @@ impl<'a> Runtime<'a> {
         only(candidates.filter(|it| !it.callees.is_disjoint(&helpers))).map(|it| it.index)
     }
 
+    /// Returns the index of QuickJS's `js_promise_new`, which creates every promise. `settle` is
+    /// the index of `fulfill_or_reject_promise`.
+    pub(super) fn create(&self, settle: u32) -> Option<u32> {
+        // Class IDs differ between versions of QuickJS, so the ID is read from `settle`.
+        let settle = self.functions.iter().find(|it| it.index == settle)?;
+        let class = settle.marks.checked_class?;
+        let candidates = self.with_signature(&[I32, I64, I32], &[I64]);
+        only(candidates.filter(|it| it.marks.created_class == Some(class))).map(|it| it.index)
+    }
+
+    /// Returns the index of the function that the bindings call when an export has returned.
+    pub(super) fn finish(&self) -> Option<u32> {
+        let mut exports = self.exports.iter();
+        let found = exports.find(|it| it.name == "wit_dylib_export_finish")?;
+        let is_defined = found.kind == ExternalKind::Func && found.index >= self.imported_functions;
+        is_defined.then_some(found.index)
+    }
+
     /// Returns the index of `js_math_random(ctx, ...)`, the QuickJS function behind `Math.random`.
     /// Also returns the offset of the generator's state, `random_state`, in the struct `JSContext`.
     pub(super) fn random(&self) -> Option<(u32, u64)> {
@@ -165,7 +195,9 @@ impl<'a> Runtime<'a> {
 
 impl Function {
     fn read(index: u32, signature: FuncType, body: &FunctionBody<'_>) -> Option<Self> {
-        use Operator::{Call, I32Add, I32Const, I64Const, I64Load, LocalGet, Select};
+        use Operator::{
+            Call, I32Add, I32Const, I32Eq, I32Load16U, I32Ne, I64Const, I64Load, LocalGet, Select,
+        };
 
         let (mut callees, mut marks) = (BTreeSet::new(), Marks::default());
         let mut recent = [const { Operator::Nop }; 4];
@@ -173,8 +205,14 @@ impl Function {
             let [_, third_last, second_last, last] = recent;
             recent = [third_last, second_last, last, operator.ok()?];
             match &recent {
-                [.., Call { function_index }] => {
+                [_, before, argument, Call { function_index }] => {
                     callees.insert(*function_index);
+                    if let (LocalGet { local_index: 1 }, I32Const { value }) = (before, argument) {
+                        marks.created_class = marks.created_class.or(Some(*value));
+                    }
+                }
+                [_, I32Load16U { .. }, I32Const { value }, I32Eq | I32Ne] => {
+                    marks.checked_class = marks.checked_class.or(Some(*value));
                 }
                 [.., I64Const { value }] => {
                     marks.has_xorshift |= *value == XORSHIFT_MULTIPLIER;

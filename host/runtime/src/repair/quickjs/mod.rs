@@ -7,6 +7,9 @@
 //!
 //! The runtime has no hooks, so the guard patches the functions that [`locate`] finds. If one is
 //! not found, the others are still patched and the component is reported as unguarded.
+//!
+//! The guard does not inspect a handler's return value. It therefore misses a thenable that is not
+//! a promise, and a promise that was created at build time.
 
 use std::borrow::Cow;
 
@@ -75,8 +78,8 @@ fn code_size(bytes: &[u8]) -> Option<usize> {
         .map(<[u8]>::len)
 }
 
-/// Patches a QuickJS module to trap when a promise is used, and to seed `Math.random` in each
-/// instance.
+/// Patches a QuickJS module to trap when a promise is awaited, rejected or left pending, and to
+/// seed `Math.random` in each instance.
 ///
 /// Returns the patched module and whether all patches were applied, or `None` if the module cannot
 /// be parsed or rewritten.
@@ -101,10 +104,20 @@ fn patch(bytes: &[u8]) -> Option<(Vec<u8>, bool)> {
     let mut sink = InstructionSink::new(&mut if_rejected);
     sink.local_get(3).if_(BlockType::Empty).unreachable().end();
     let settle = runtime.settle();
+    let create = settle.and_then(|settle| runtime.create(settle));
+    let pending = module
+        .add_variable(0)?
+        .checked_add(runtime.imported_globals)?;
+    let counter = PromiseCounter::new(pending);
+    if let Some((create, settle)) = create.zip(settle) {
+        module.prepend(position(create), &counter.increment)?;
+        module.prepend(position(settle), &counter.decrement)?;
+    }
     let mut traps = [
         (settle.and_then(|settle| runtime.enqueue(settle)), &always),
         (settle.and_then(|settle| runtime.then(settle)), &always),
         (settle, &if_rejected),
+        (create.and(runtime.finish()), &counter.trap_if_pending),
     ];
     // A name section lists functions in the order of their indices.
     traps.sort_unstable();
@@ -124,6 +137,38 @@ fn patch(bytes: &[u8]) -> Option<(Vec<u8>, bool)> {
         module.add_custom(GUARDED_SECTION, &[]);
     }
     Some((module.write(), is_complete))
+}
+
+/// Instructions that count the pending promises of an instance.
+///
+/// Creating a promise cannot simply trap, because an `async` handler that never awaits does all of
+/// its work and returns a fulfilled promise.
+#[derive(Default)]
+struct PromiseCounter {
+    increment: Vec<u8>,
+    decrement: Vec<u8>,
+    trap_if_pending: Vec<u8>,
+}
+
+impl PromiseCounter {
+    /// Returns instructions that keep the count in the global with the index `count`.
+    fn new(count: u32) -> Self {
+        let mut code = Self::default();
+        let mut sink = InstructionSink::new(&mut code.increment);
+        sink.global_get(count).i32_const(1);
+        sink.i32_add().global_set(count);
+
+        // The count stops at zero, because promises from build time were never counted.
+        let mut sink = InstructionSink::new(&mut code.decrement);
+        sink.global_get(count);
+        sink.global_get(count).i32_const(0).i32_ne();
+        sink.i32_sub().global_set(count);
+
+        let mut sink = InstructionSink::new(&mut code.trap_if_pending);
+        sink.global_get(count).if_(BlockType::Empty);
+        sink.unreachable().end();
+        code
+    }
 }
 
 /// The functions and offsets needed to seed `Math.random` in each instance.
