@@ -18,6 +18,8 @@ from . import unfinished
 
 _Method = Callable[..., Any]
 
+_GATHER_CALLBACK = ("asyncio.tasks", "_done_callback")
+
 # Failed futures of the pure-Python classes, which are not instances of `asyncio.Future`.
 failed_in_python: weakref.WeakSet[Any] = weakref.WeakSet()
 
@@ -89,37 +91,23 @@ def _track_failure(original: _Method) -> _Method:
     return set_exception
 
 
-def _retrieve_collected(gather: Any) -> list[BaseException]:
-    """Retrieves the exceptions that are in the result of a `gather`, at any depth."""
-    errors = []
+def _retrieve_collected(gather: Any) -> None:
+    """Retrieves the exceptions that are in the result of a `gather`, at any depth.
+
+    The result may go to a task or a `shield` that nothing reads, so each exception is logged."""
     for child in gather._children:
-        if child.cancelled():
-            continue
-        if error := child.exception():
-            errors.append(error)
-        elif isinstance(child, type(gather)):
-            errors += _retrieve_collected(child)
-    return errors
-
-
-def _is_awaited(shield: Any) -> bool:
-    names = (getattr(callback, "__name__", "") for callback, _ in shield._callbacks or ())
-    return any(name != "_outer_done_callback" for name in names)
+        if child._log_traceback:
+            print(f"gather() returned an exception: {child.exception()!r}", file=sys.stderr)
+        elif isinstance(child, type(gather)) and not child.cancelled() and not child.exception():
+            _retrieve_collected(child)
 
 
 def _read_gathered(self: Any) -> Any:
     """Returns the result of a `gather`, and so retrieves the exceptions that it collected."""
     results, caller = asyncio.Future.result(self), sys._getframe(1)
-    match caller.f_globals.get("__name__"), caller.f_code.co_name:
-        case "asyncio.tasks", "_done_callback":
-            # They are retrieved when the result of the enclosing `gather` is read.
-            pass
-        case "asyncio.tasks", "_inner_done_callback" if not _is_awaited(caller.f_locals["outer"]):
-            # The kit cannot see whether the result of `shield` is read later.
-            for error in _retrieve_collected(self):
-                print(f"nothing awaits the shield() that received {error!r}", file=sys.stderr)
-        case _:
-            _retrieve_collected(self)
+    # An enclosing `gather` retrieves them when its own result is read.
+    if (caller.f_globals.get("__name__"), caller.f_code.co_name) != _GATHER_CALLBACK:
+        _retrieve_collected(self)
     return results
 
 
