@@ -3,8 +3,9 @@
 
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { SourceMap } from "node:module";
-import { build, formatMessages } from "esbuild";
+import { build, formatMessages, transform } from "esbuild";
 import { featuresOf } from "./build/features.js";
+import { LOWERING, PROBE, correctLowering, requireKnownLowering } from "./build/lowering.js";
 import { kitModules } from "./build/modules.js";
 import { absentApis, explain } from "./build/unsupported.js";
 
@@ -30,10 +31,8 @@ async function bundle(options) {
     bundle: true,
     platform: "browser",
     plugins: [kitModules],
-    target: "es2022",
-    // These use the engine's own promises, which nobody runs. Rewritten, they use promise.js.
     // async-functions.js lets libraries recognise the rewritten functions.
-    supported: { "async-await": false, "dynamic-import": false },
+    ...LOWERING,
     logLevel: "silent",
     logOverride: { "import-is-undefined": "error" },
     metafile: true,
@@ -75,12 +74,26 @@ function originsOf({ code, map }) {
   return { files: [...files.keys()], pages, pageSize: LINES_PER_PAGE };
 }
 
+/** Returns the result of `work`, or prints its error and fails the build. */
+function orExit(work) {
+  try {
+    return work();
+  } catch (error) {
+    console.error(`error: ${error.message}`);
+    return process.exit(1);
+  }
+}
+
+const probe = await bundle({ stdin: { contents: PROBE }, format: "esm" });
+orExit(() => requireKnownLowering(probe.code));
+
 // The body of a function, so that entry.js decides when the modules are evaluated.
 const handler = await bundle({
   entryPoints: [process.argv[2]],
   format: "cjs",
   sourcemap: "external",
 });
+handler.code = orExit(() => correctLowering(handler.code));
 for (const warning of absentApis(handler.map)) console.error(warning);
 
 // Bundled apart, so that it is in the snapshot even when the handler's modules are not.
@@ -93,18 +106,20 @@ const runtime = await bundle({
   },
   format: "esm",
   define: { ONCUE_BINDING: JSON.stringify(JSON.parse(readFileSync(binding, "utf8")).version) },
-  minifyWhitespace: true,
   legalComments: "eof",
-  lineLimit: 200,
   tsconfigRaw: {},
 });
+const minified = await transform(
+  orExit(() => correctLowering(runtime.code)),
+  { target: LOWERING.target, minifyWhitespace: true, legalComments: "eof", lineLimit: 200 },
+);
 
 // entry.js provides the interfaces of the kit itself.
 const interfaces = handler.interfaces.filter((name) => !name.startsWith("oncue:kit/"));
 const names = interfaces.map((name) => JSON.stringify(name));
 
 mkdirSync("out", { recursive: true });
-writeFileSync("out/runtime.js", runtime.code);
+writeFileSync("out/runtime.js", minified.code);
 writeFileSync("out/imports.json", JSON.stringify([...interfaces, ...runtime.interfaces]));
 // The code begins on the first line, so that its line numbers are those of the source map.
 writeFileSync(

@@ -1,0 +1,264 @@
+// Runs async generators, `yield*` and `for await` as the language specifies. build/lowering.js puts
+// these helpers in place of the bundler's, so this module must not import anything.
+
+/** @typedef {"next" | "throw" | "return"} Method */
+/** @typedef {(value: any) => void} Callback */
+/** @typedef {{ iterator: any, next: Function }} Source */
+
+/** What the body of a generator yields for an `await`. */
+export class Await {
+  /** @param {unknown} value */
+  constructor(value) {
+    this.value = value;
+  }
+}
+
+/** What the body of a generator yields for a `yield*`. */
+class Delegation {
+  /** @param {Source} source */
+  constructor(source) {
+    this.source = source;
+  }
+}
+
+/** @type {(value: any) => any} */
+function requireObject(value) {
+  if (Object(value) === value) return value;
+  throw new TypeError(`iterator or iterator result ${String(value)} is not an object`);
+}
+
+/** @type {(value: unknown, fulfilled: Callback, rejected: Callback) => void} */
+function wait(value, fulfilled, rejected) {
+  Promise.resolve(value).then(fulfilled, rejected);
+}
+
+const noThrowMethod = () => new TypeError("the iterator has no throw method");
+
+/**
+ * Adapts a synchronous iterator, whose values may be promises.
+ * @param {any} iterator
+ */
+function fromSync(iterator) {
+  const { next } = iterator;
+  /** @type {(method: Method) => (...values: unknown[]) => Promise<unknown>} */
+  const adapt =
+    (method) =>
+    (...values) =>
+      new Promise((resolve, reject) => {
+        const call = method === "next" ? next : iterator[method];
+        if (!call && method === "return") return resolve({ value: values[0], done: true });
+        if (!call && method === "throw") {
+          iterator.return?.();
+          throw noThrowMethod();
+        }
+        const { done, value } = requireObject(call.apply(iterator, values));
+        /** @type {Callback} */
+        const close = (error) => {
+          try {
+            if (!done && method !== "return") iterator.return?.();
+          } catch {
+            // The language reports only the first error.
+          }
+          reject(error);
+        };
+        return wait(value, (item) => resolve({ value: item, done: Boolean(done) }), close);
+      });
+  return { next: adapt("next"), throw: adapt("throw"), return: adapt("return") };
+}
+
+/** @type {(iterable: any) => Source} */
+function sourceOf(iterable) {
+  const open = iterable[Symbol.asyncIterator] ?? iterable[Symbol.iterator];
+  if (typeof open !== "function") throw new TypeError("value is not async iterable");
+  const opened = requireObject(open.call(iterable));
+  const iterator = iterable[Symbol.asyncIterator] ? opened : fromSync(opened);
+  return { iterator, next: iterator.next };
+}
+
+/** Drives the body of an async generator, which the bundler has made a synchronous generator. */
+class Driver {
+  #body;
+  /** @type {{ method: Method, value: unknown, resolve: Callback, reject: Callback }[]} */
+  #requests = [];
+  #isBusy = false;
+  #isServing = false;
+  /** @type {Source | null} */
+  #delegate = null;
+
+  /** @param {Generator} body */
+  constructor(body) {
+    this.#body = body;
+  }
+
+  /** @param {unknown} [value] */
+  next(value) {
+    return this.#enqueue("next", value);
+  }
+
+  /** @param {unknown} [value] */
+  throw(value) {
+    return this.#enqueue("throw", value);
+  }
+
+  /** @param {unknown} [value] */
+  return(value) {
+    return this.#enqueue("return", value);
+  }
+
+  [Symbol.asyncDispose]() {
+    return this.return().then(() => {});
+  }
+
+  /**
+   * Attaches no handler to the promise, so that a rejection that the caller ignores is reported.
+   * @param {Method} method
+   * @param {unknown} value
+   */
+  #enqueue(method, value) {
+    return new Promise((resolve, reject) => {
+      this.#requests.push({ method, value, resolve, reject });
+      this.#serve();
+    });
+  }
+
+  /** Loops instead of recursing, because a finished generator settles all requests at once. */
+  #serve() {
+    if (this.#isServing) return;
+    this.#isServing = true;
+    while (!this.#isBusy && this.#requests.length > 0) {
+      this.#isBusy = true;
+      const { method, value } = this.#requests[0];
+      if (method === "return") wait(value, (it) => this.#resume(method, it), this.#resumeThrow);
+      else this.#resume(method, value);
+    }
+    this.#isServing = false;
+  }
+
+  /** @type {(outcome: "resolve" | "reject", value: unknown) => void} */
+  #settle(outcome, value) {
+    this.#requests.shift()?.[outcome](value);
+    this.#isBusy = false;
+    this.#serve();
+  }
+
+  /** @type {Callback} */
+  #resumeThrow = (error) => this.#resume("throw", error);
+  /** @type {Callback} */
+  #stepThrow = (error) => this.#step("throw", error);
+
+  /** @type {(method: Method, value: unknown) => void} */
+  #resume(method, value) {
+    if (!this.#delegate) return this.#step(method, value);
+    try {
+      return this.#forward(this.#delegate, method, value);
+    } catch (error) {
+      return this.#stepThrow(error);
+    }
+  }
+
+  /**
+   * Ends any delegation, and runs the body up to its next `await` or `yield`.
+   * @type {(method: Method, input: unknown) => void}
+   */
+  #step(method, input) {
+    this.#delegate = null;
+    let result;
+    try {
+      result = this.#body[method](input);
+    } catch (error) {
+      return this.#settle("reject", error);
+    }
+    const { value, done } = result;
+    if (done) return this.#settle("resolve", { value, done });
+    if (value instanceof Await) {
+      return wait(value.value, (it) => this.#step("next", it), this.#stepThrow);
+    }
+    if (value instanceof Delegation) {
+      this.#delegate = value.source;
+      return this.#resume("next", undefined);
+    }
+    return wait(value, (it) => this.#settle("resolve", { value: it, done }), this.#stepThrow);
+  }
+
+  /**
+   * Passes a request to the operand of `yield*`.
+   * @type {(source: Source, method: Method, input: unknown) => void}
+   */
+  #forward({ iterator, next }, method, input) {
+    const call = method === "next" ? next : iterator[method];
+    if (!call && method === "return") {
+      return wait(input, (it) => this.#step(method, it), this.#stepThrow);
+    }
+    if (!call && method === "throw") {
+      if (!iterator.return) throw noThrowMethod();
+      return wait(iterator.return(), () => this.#stepThrow(noThrowMethod()), this.#stepThrow);
+    }
+    /** @type {Callback} */
+    const receive = (result) => {
+      let done, value;
+      try {
+        ({ done, value } = requireObject(result));
+      } catch (error) {
+        return this.#stepThrow(error);
+      }
+      if (done) return this.#step(method === "return" ? method : "next", value);
+      return this.#settle("resolve", { value, done: false });
+    };
+    return wait(call.call(iterator, input), receive, this.#stepThrow);
+  }
+}
+
+// The engine's prototype provides `Symbol.asyncIterator` and `Symbol.toStringTag`.
+Object.setPrototypeOf(Driver.prototype, Object.getPrototypeOf(async function* () {}).prototype);
+
+/** @type {(receiver: unknown, values: unknown[] | null, body: Function) => Driver} */
+export function asyncGenerator(receiver, values, body) {
+  return new Driver(body.apply(receiver, values));
+}
+
+/**
+ * Returns its argument, because the bundler also wraps the `yield*` of synchronous generators.
+ * build/lowering.js makes async generators call `yieldStar.async` instead.
+ * @param {unknown} iterable
+ */
+export function yieldStar(iterable) {
+  return iterable;
+}
+
+/** @type {(iterable: unknown) => Generator} */
+yieldStar.async = function* (iterable) {
+  return yield new Delegation(sourceOf(iterable));
+};
+
+/**
+ * Returns a promise that rejects unless `result` becomes an object. It overrides `then`, because a
+ * derived promise would resume the loop one microtask later than Node does.
+ * @param {unknown} result
+ */
+function checked(result) {
+  const promise = Promise.resolve(result);
+  /** @type {(fulfilled: Callback, rejected: Callback) => unknown} */
+  const then = (fulfilled, rejected) =>
+    promise.then((value) => {
+      try {
+        requireObject(value);
+      } catch (error) {
+        return rejected(error);
+      }
+      return fulfilled(value);
+    }, rejected);
+  // oxlint-disable-next-line no-thenable -- this is a promise
+  return Object.assign(Promise.resolve(), { then });
+}
+
+/** @param {unknown} iterable */
+export function forAwait(iterable) {
+  const { iterator, next } = sourceOf(iterable);
+  return {
+    next: () => checked(next.call(iterator)),
+    get return() {
+      const close = iterator.return;
+      return close && (() => checked(close.call(iterator)));
+    },
+  };
+}
