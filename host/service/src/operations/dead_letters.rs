@@ -243,6 +243,7 @@ impl DeadLetters<'_> {
             redactor: redaction::redactor(self.identity()),
             browsable: self.queues_with(Right::Browse),
             writable: self.queues_with(Right::Put),
+            is_operator: self.identity().role.gives(Right::Operate),
             ..filter.clone()
         })
     }

@@ -50,6 +50,8 @@ pub struct DeadLetterFilter {
     pub browsable: VisibleQueues,
     /// The queues on which the caller has permission to put messages.
     pub writable: VisibleQueues,
+    /// Whether the caller's role lets it operate every queue.
+    pub is_operator: bool,
 }
 
 impl DeadLetterFilter {
@@ -102,11 +104,12 @@ impl DeadLetterFilter {
             || !self.ids.is_empty()
     }
 
-    /// Returns whether the caller has the rights that the sender of a `not-permitted` dead letter
-    /// lacked. Any other dead letter needs none, because its sender was allowed to put it.
+    /// Returns whether the caller is an operator, or has the rights that the sender of a
+    /// `not-permitted` dead letter lacked. Other dead letters were allowed when they were put.
     pub(super) fn authorizes(&self, header: &Header, record: &DeadLetter) -> bool {
         let private_reply_queue = header.reply_to.as_ref().filter(|it| it.is_server_named());
         record.reason != DeadLetterReason::NotPermitted
+            || self.is_operator
             || (self.writable.has(&record.queue)
                 && private_reply_queue.is_none_or(|it| self.writable.has(it)))
     }

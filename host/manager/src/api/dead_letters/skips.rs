@@ -113,7 +113,7 @@ impl SkipReason {
             Self::NotPermitted => {
                 "the message was dead-lettered because its sender lacked permission for the \
                  destination. To deliver it on your own authority, redrive it by id or with \
-                 --reason not-permitted, using a token that has the right \"put\" on that queue"
+                 --reason not-permitted, as an operator or with the right \"put\" on that queue"
             }
             Self::RepeatsTransaction => {
                 "a redrive could repeat a database transaction. Follow the steps in the dead \

@@ -85,11 +85,13 @@ fn what_a_target_refuses_is_a_dead_letter_with_the_reason_and_can_be_redriven() 
     assert_eq!(berlin.rig.depth("secret"), 0, "only when it is named");
     let named = DeadLetterFilter {
         reason: Some("not-permitted".to_owned()),
+        writable: berlin.rights.queues.clone(),
+        is_operator: true,
         ..DeadLetterFilter::default()
     };
     let handle = berlin.rig.handle.clone();
     let without_right = DeadLetterFilter {
-        writable: berlin.rights.queues.clone(),
+        is_operator: false,
         ..named.clone()
     };
     let dead = name(DEAD);
