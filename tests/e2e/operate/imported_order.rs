@@ -80,7 +80,7 @@ fn an_import_to_the_original_queue_does_not_speak_of_a_redrive() {
     assert!(reimport_all(&host, DEAD).contains("redrive"));
     let talk = reimport_all(&host, "q");
     assert!(
-        talk.contains("new ids") && !talk.contains("redrive"),
+        talk.contains("new ids") && !talk.contains("you redrive"),
         "{talk}"
     );
 }

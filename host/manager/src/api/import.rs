@@ -94,11 +94,7 @@ impl DeadLetters<'_> {
         let (mut puts, mut new, mut first_ids) = (Vec::new(), Vec::new(), Vec::new());
         let (backout_queues, mut is_unchecked) = (self.backout_queues(), Vec::new());
         for mut letter in letters {
-            self.check_holder(queue, &letter.record.queue)?;
-            check_retention(&state, &letter)?;
-            check_not_retry_queue(&state)?;
-            check_expiry_mark(queue, &letter)?;
-            check_resent_mark(queue, &letter)?;
+            self.check_belongs_on(&state, &letter)?;
             let places = self.possible_holders(&letter.record.queue, &backout_queues);
             if letter.expires.is_some_and(|end| end <= self.shared.wall()) {
                 counts.expired += 1;
@@ -142,6 +138,15 @@ impl DeadLetters<'_> {
             });
         counts.unchecked = unchecked.count() as u64;
         Ok(counts)
+    }
+
+    /// Fails if `letter` must not be imported to `queue`.
+    fn check_belongs_on(self, queue: &QueueState, letter: &ExportedLetter) -> Result<(), ApiError> {
+        self.check_holder(&queue.name, &letter.record.queue)?;
+        check_retention(queue, letter)?;
+        check_not_retry_queue(queue)?;
+        check_expiry_mark(&queue.name, letter)?;
+        check_resent_mark(&queue.name, letter)
     }
 
     /// Returns whether a copy of `letter` could be on one of `places` under another id. That is so
