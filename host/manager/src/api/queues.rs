@@ -1,7 +1,7 @@
 //! Defines, controls and inspects queues.
 
 use oncue_core::code::Code;
-use oncue_core::definition::QueuePatch;
+use oncue_core::definition::{QueueDefinition, QueuePatch};
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
@@ -47,6 +47,16 @@ impl Queues<'_> {
     /// `unknown-queue`.
     pub async fn get(self, name: QueueName) -> Result<QueueView, ApiError> {
         self.try_ask(|answer| Command::Queue(name, answer)).await
+    }
+
+    /// Returns a queue's definition, which keeps the manifest's values separate from their
+    /// overrides. Returns `None` if the queue does not exist.
+    ///
+    /// # Errors
+    /// Fails only if the manager has stopped.
+    pub async fn definition(self, name: QueueName) -> Result<Option<QueueDefinition>, ApiError> {
+        self.ask(|answer| Command::QueueDefinition(name, answer))
+            .await
     }
 
     /// Returns the age of a queue's oldest message that is ready, leased, retrying, parked or

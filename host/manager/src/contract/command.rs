@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use oncue_core::definition::{ProcessPatch, QueuePatch};
+use oncue_core::definition::{ProcessPatch, QueueDefinition, QueuePatch};
 use oncue_core::exchange::Creator;
 use oncue_core::message::MessageId;
 use oncue_core::names::{
@@ -97,6 +97,8 @@ pub enum Command {
     /// Lists the queues that match a filter.
     Queues(QueueFilter, Answer<QueuePage>),
     Queue(QueueName, Answer<Result<QueueView, ApiError>>),
+    /// Returns a queue's stored definition, if the queue exists.
+    QueueDefinition(QueueName, Answer<Option<QueueDefinition>>),
     /// Lists process definitions in name order, starting after the given name, up to the given
     /// count.
     Processes(Option<ProcessName>, usize, Answer<Vec<ProcessView>>),

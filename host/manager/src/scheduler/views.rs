@@ -30,6 +30,10 @@ impl Manager {
         match question {
             Command::Queues(filter, answer) => reply(answer, self.queue_page(&filter, now)),
             Command::Queue(name, answer) => reply(answer, self.queue_view(&name, now)),
+            Command::QueueDefinition(name, answer) => {
+                let entry = catalog.queues.get(&name);
+                reply(answer, entry.map(|it| it.definition.clone()));
+            }
             Command::Processes(after, max, answer) => {
                 let names = catalog.processes.iter().map(|(name, _)| name);
                 let names = names.filter(|name| after.as_ref().is_none_or(|it| *name > it));

@@ -176,6 +176,62 @@ async fn a_definer_cannot_read_dead_letters_beyond_their_first_destination() {
 }
 
 #[tokio::test]
+async fn a_definer_cannot_read_through_a_chain_of_backout_queues() {
+    let set = json!({
+        "queue": {
+            "mine": {},
+            "near": {"backout-queue": "mine"},
+            "far": {"backout-queue": "near"},
+            "before-relay": {"backout-queue": "relay"},
+            "closed": {"backout-queue": "end"},
+            "end": {},
+        },
+        "declared": {"relay": to_queue("mine")},
+    });
+    let mut worker = definer(&[], &[]);
+    worker.work = patterns(&["mine"]);
+    let owner = definer(&["mine", "a", "end"], &[]);
+    let (guarded, made) = start(set, [definer(&["mine"], &[]), worker, owner]).await;
+    for (queue, to, statuses) in [
+        ("a", "near", [403, 403, 200]),
+        ("a", "far", [403, 403, 200]),
+        ("a", "before-relay", [403, 403, 200]),
+        ("a", "closed", [200, 200, 200]),
+        // The chain from `a` now ends at `end`, so this would extend it.
+        ("end", "far", [403, 403, 200]),
+    ] {
+        let (path, body) = (format!("/v1/queues/{queue}"), json!({"backout-queue": to}));
+        let set = json!({"queue": {queue: body}});
+        for (token, status) in made.iter().zip(statuses) {
+            for (method, path, body) in [("POST", SETS, &set), ("PATCH", path.as_str(), &body)] {
+                let answer = guarded.json(token, method, path, body.clone()).await;
+                answer.is(status);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_definer_cannot_send_backouts_to_a_dead_letter_exchange() {
+    let set = json!({
+        "queue": {"mine": {}, "failed": {}, "cards": {"backout-queue": "failed"}},
+        "declared": {"cards": to_queue("mine")},
+    });
+    let grants = [
+        definer(&["mine"], &[]),
+        definer(&["mine", "cards"], &[]),
+        definer(&["b"], &[]),
+    ];
+    let (guarded, made) = start(set, grants).await;
+    let path = "/v1/queues/failed";
+    for (token, status) in made.iter().zip([403, 200, 200]) {
+        let body = json!({"max-depth": 1});
+        guarded.json(token, "PATCH", path, body).await.is(status);
+    }
+    guarded.call(&made[0], "DELETE", path).await.is(403);
+}
+
+#[tokio::test]
 async fn importing_a_chosen_routing_key_needs_publish_on_the_dead_letter_exchange() {
     let set = json!({"declared": {"jobs": {"x-dead-letter-exchange": "amq.topic"}}});
     let importer = |publish: &str| Grants {

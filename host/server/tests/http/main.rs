@@ -36,6 +36,7 @@ mod leases;
 mod lineage;
 mod listener;
 mod machines;
+mod manifest_values;
 mod messages;
 mod origins;
 mod pages;

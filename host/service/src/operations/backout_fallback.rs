@@ -74,12 +74,8 @@ impl Definitions<'_> {
     /// Returns whether the client would gain access to a message that moved from `queue` to the
     /// dead-letter queue.
     pub(super) fn gains_from_fallback(self, queue: &QueueName) -> bool {
-        // The `work` and `bind` rights count as access too, because they let the client process the
-        // messages.
-        let dead_letter = QueueName::dead_letter();
-        let has_there = |right| self.identity().may_on(right, &dead_letter);
-        (self.may_read(&dead_letter) || self.gains_processing(queue, has_there))
-            && !self.may_read(queue)
+        // The dead-letter queue can have a backout queue of its own.
+        !self.may_read(queue) && self.could_read_along(queue, &QueueName::dead_letter())
     }
 
     /// Fails if `queue` has a backout queue that the client may not read.

@@ -16,6 +16,7 @@ use tokio::sync::MutexGuard;
 
 use super::diversion::can_divert;
 use super::facet::facet;
+use super::manifest_values::resets_backout;
 use crate::error::{Result, internal};
 use crate::journal::Record;
 use crate::need::printable;
@@ -68,7 +69,7 @@ impl Definitions<'_> {
     ) -> Result<(QueueView, bool)> {
         let work = async {
             let patch = self.without_repeated_backout(queue, patch);
-            self.check_patch(queue, &patch)?;
+            self.check_patch(queue, &patch).await?;
             let _reserved = self.reserve(BTreeSet::from([queue.clone()])).await?;
             self.handle().queues().define(queue.clone(), patch).await
         };
@@ -81,7 +82,7 @@ impl Definitions<'_> {
     pub async fn alter_queue(self, queue: &QueueName, patch: QueuePatch) -> Result<QueueView> {
         let work = async {
             let patch = self.without_repeated_backout(queue, patch);
-            self.check_patch(queue, &patch)?;
+            self.check_patch(queue, &patch).await?;
             self.handle().queues().alter(queue.clone(), patch).await
         };
         let mut view = self.perform(AlterQueue, OnQueue(queue), work).await?;
@@ -98,7 +99,7 @@ impl Definitions<'_> {
         agreed: Vec<DefinitionChange>,
     ) -> Result<Vec<DefinitionChange>> {
         let work = async {
-            self.check_changes(&agreed)?;
+            self.check_changes(&agreed).await?;
             let _reserved = self.reserve(BTreeSet::from([queue.clone()])).await?;
             let set = DefinitionSet {
                 queues: vec![(queue.clone(), values)],
@@ -157,7 +158,7 @@ impl Definitions<'_> {
     ///
     /// Deleting a queue with a `target` or `home` attribute requires `define` on all queues. This
     /// also fails if the deletion could expose messages that the client may not read, or would
-    /// remove a binding that it may not see.
+    /// remove a binding that it may not see or an override that it may not undo.
     pub(super) async fn check_deletion(self, queue: &QueueName) -> Result<()> {
         // Deleting resets every attribute, and these two affect more than this queue.
         if let Ok(view) = self.handle().queues().get(queue.clone()).await
@@ -167,7 +168,8 @@ impl Definitions<'_> {
         }
         self.check_queue_change(queue)?;
         self.check_bindings_of_queue(queue)?;
-        self.check_fallback_of_deletion(queue)
+        self.check_fallback_of_deletion(queue)?;
+        self.check_overrides_of_deletion(queue).await
     }
 
     /// Returns what a set of definitions would change, if the caller may make those changes.
@@ -185,7 +187,7 @@ impl Definitions<'_> {
                 self.require_everywhere(Right::Admin)?;
             }
             let changes = self.handle().look_at_definitions(set).await?;
-            self.check_changes(&changes)?;
+            self.check_changes(&changes).await?;
             Ok(changes)
         };
         self.perform(LookAtDefinitions, OnHost, work).await
@@ -345,30 +347,39 @@ impl Definitions<'_> {
         patch
     }
 
-    fn check_patch(self, queue: &QueueName, patch: &QueuePatch) -> Result<()> {
+    async fn check_patch(self, queue: &QueueName, patch: &QueuePatch) -> Result<()> {
         let Raw::Table(attributes) = patch.to_raw() else {
             return Err(internal());
         };
         attributes
             .iter()
             .try_for_each(|(name, value)| self.check_attribute(queue, name, value))?;
+        if attributes.iter().any(|(name, to)| resets_backout(name, to)) {
+            self.check_backout_reset(queue).await?;
+        }
         match attributes.iter().any(|(name, _)| can_divert(name)) {
             true => self.check_queue_change(queue),
             false => Ok(()),
         }
     }
 
-    fn check_changes(self, changes: &[DefinitionChange]) -> Result<()> {
-        let mut diverting = BTreeSet::new();
+    async fn check_changes(self, changes: &[DefinitionChange]) -> Result<()> {
+        let (mut diverting, mut resets) = (BTreeSet::new(), Vec::new());
         for change in changes.iter().filter(|it| it.what == Defined::Queue) {
             if let Some(attribute) = change.attribute {
                 let value = change.to.as_ref().unwrap_or(&Raw::Null);
                 let queue = queue_name(&change.name)?;
                 self.check_attribute(&queue, attribute, value)?;
+                if resets_backout(attribute, value) {
+                    resets.push(queue.clone());
+                }
                 if can_divert(attribute) {
                     diverting.insert(queue);
                 }
             }
+        }
+        for queue in resets {
+            self.check_backout_reset(&queue).await?;
         }
         diverting
             .iter()
@@ -381,10 +392,10 @@ impl Definitions<'_> {
     /// ways:
     ///
     /// - It could write to `backout` by making messages fail on `queue`.
-    /// - It could read the messages of `queue` once they reach `backout`.
+    /// - It could read the messages of `queue` once they reach `backout`, or a queue after it.
     ///
     /// If the client would be able to do either, it must already have the corresponding right.
-    fn check_backout(self, queue: &QueueName, backout: &QueueName) -> Result<()> {
+    pub(super) fn check_backout(self, queue: &QueueName, backout: &QueueName) -> Result<()> {
         let identity = self.identity();
         // A message can reach the queue from any other queue or exchange, through a handler, a
         // binding or an alias. A private queue takes puts from callers that have no grant. A worker
@@ -410,11 +421,7 @@ impl Definitions<'_> {
                 ApiError::new(error.code, text)
             })?;
         }
-        let has_there = |right| identity.may_on(right, backout);
-        if self.may_receive_on(backout)
-            || self.gains_processing(queue, has_there)
-            || self.could_read_past(queue, backout)
-        {
+        if self.could_read_along(queue, backout) {
             self.require_read_to_divert(queue)?;
         }
         Ok(())

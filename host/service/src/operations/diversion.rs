@@ -5,6 +5,8 @@
 //! another way to go that the caller could read, and if so refuse every change that is not known to
 //! be harmless. A new attribute is therefore guarded without a change here.
 
+use std::collections::BTreeSet;
+
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_core::code::Code;
 use oncue_core::declared::Arguments;
@@ -49,7 +51,10 @@ impl Session {
             // A deletion with `if-empty` moves late arrivals to the dead-letter queue.
             could_gain = self.definitions().gains_from_fallback(queue);
         }
-        if could_gain || self.could_read_rerouted(&Destination::Queue(queue.clone())) {
+        if could_gain
+            || self.could_read_rerouted(&Destination::Queue(queue.clone()))
+            || self.could_read_refused_backouts(queue)
+        {
             let right = format!("\"get\" or \"browse\" on queue \"{queue}\"");
             return Err(self.diversion_refusal(&right));
         }
@@ -97,9 +102,44 @@ impl Session {
         }
     }
 
+    /// Returns whether moving messages from `queue` to `to` could expose them to the client, either
+    /// on `to` or further along its chain of backout queues.
+    ///
+    /// The current definitions are enough to decide this. A link that the client adds to the chain
+    /// later, or in the same set of definitions, must pass this check too.
+    pub(super) fn could_read_along(&self, queue: &QueueName, to: &QueueName) -> bool {
+        self.backout_chain(to).iter().any(|link| {
+            self.may_receive_on(link)
+                || self.gains_processing(queue, |right| self.identity().may_on(right, link))
+                || self.could_read_past(queue, link)
+        })
+    }
+
+    /// Returns `first` and every queue that its failed messages can reach through backout queues.
+    fn backout_chain(&self, first: &QueueName) -> BTreeSet<QueueName> {
+        let mut chain = BTreeSet::new();
+        let mut next = Some(first.clone());
+        // Definitions can change during the walk, so it could meet a queue twice.
+        while let Some(link) = next.filter(|it| !chain.contains(it)) {
+            next = self.handle().dead_letters().backout_queue(&link);
+            chain.insert(link);
+        }
+        chain
+    }
+
+    /// Returns whether the client could gain access to failed messages that the backout queue
+    /// `backout` refuses. Such messages go to the dead-letter exchange of their own queue.
+    fn could_read_refused_backouts(&self, backout: &QueueName) -> bool {
+        let sources = self.handle().dead_letters().sources_of(backout);
+        sources.iter().any(|source| {
+            let declaration = self.handle().declared().declaration(source);
+            declaration.is_some_and(|it| self.check_diversion(source, &it.arguments).is_err())
+        })
+    }
+
     /// Returns whether moving messages from `queue` to `to` could expose them to the client through
     /// the dead-letter exchange of `to`.
-    pub(super) fn could_read_past(&self, queue: &QueueName, to: &QueueName) -> bool {
+    fn could_read_past(&self, queue: &QueueName, to: &QueueName) -> bool {
         let declaration = self.handle().declared().declaration(to);
         declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
             && self.could_read_elsewhere(queue)
@@ -112,10 +152,8 @@ impl Session {
     /// rejects, discards or fails to process them.
     fn could_read_at(&self, queue: &QueueName, to: &QueueName) -> bool {
         let has_backout_queue = self.handle().dead_letters().backout_queue(to).is_some();
-        self.may_receive_on(to)
-            || self.gains_processing(queue, |right| self.identity().may_on(right, to))
+        self.could_read_along(queue, to)
             || self.definitions().gains_from_fallback(queue)
-            || self.could_read_past(queue, to)
             || (has_backout_queue && self.could_read_elsewhere(queue))
     }
 
@@ -144,12 +182,10 @@ impl Session {
             return true;
         }
         // Finding the sources visits every queue, which most callers can be spared.
-        let dead_letter = QueueName::dead_letter();
+        let fallbacks = self.backout_chain(&QueueName::dead_letter());
+        let may_read = |at: &QueueName| READING_RIGHTS.iter().any(|it| identity.may_on(*it, at));
         let gains = |source: &QueueName| self.definitions().gains_from_fallback(source);
-        READING_RIGHTS
-            .iter()
-            .any(|it| identity.may_on(*it, &dead_letter))
-            && exchanges.dead_letter_sources(to).iter().any(gains)
+        fallbacks.iter().any(may_read) && exchanges.dead_letter_sources(to).iter().any(gains)
     }
 
     /// Returns the `not-permitted` error for a change that could expose messages to the client by

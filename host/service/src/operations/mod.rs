@@ -21,6 +21,7 @@ mod health;
 mod hidden_bindings;
 mod host;
 mod leases;
+mod manifest_values;
 mod messages;
 mod plugins;
 mod processes;
