@@ -84,7 +84,8 @@ alarms! {
     /// A scheduled put was refused.
     ScheduleRefused = "schedule-refused",
         "enable puts on the queue, or drain the queue; the host retries the refused put until the \
-         schedule's next run is due";
+         schedule's next run is due. With schedule.missed=skip, it gives up after a minute, so use \
+         oncue schedule run to make up for the run";
     /// A plugin was refused and quarantined.
     Quarantined = "quarantined",
         "see oncue plugin show {name} for the reason. If the reason includes a fix, follow it. \

@@ -29,8 +29,8 @@ const DETAIL: &str = "the store may have lost commits, because it was repaired, 
 const FIX: &str = "check \"oncue export\", \"oncue exchange bindings\" and \"oncue queue list\", \
     and correct them. Replace any AMQP client's queue that has lost its arguments. Then run \
     \"oncue resume\", even if the host is not paused, to clear this alarm. Afterwards, drain \
-    any non-persistent messages and restart the host that owns the store, because it suspends the \
-    rules that delete messages until then";
+    any non-persistent messages and any queue that exceeds its length limit. Then restart the host \
+    that owns the store, because it suspends the rules that delete messages until then";
 
 /// Suspends the rules that delete messages if a repair may have left outdated definitions. Call
 /// this at startup, before the queues are loaded.
@@ -50,8 +50,8 @@ pub(super) fn recover(shared: &ManagerState, recovered: &Recovered) {
              limits that drop messages. Messages that would be dropped for other reasons go to \
              oncue.dead-letter. To return to normal: (1) Check the definitions with \
              \"oncue export\". (2) Define, or drain and delete, any queue that a repair named \
-             recovered-N. (3) Run \"oncue resume\". (4) Drain any non-persistent messages, and \
-             restart the host"
+             recovered-N. (3) Run \"oncue resume\". (4) Drain any non-persistent messages and any \
+             queue that exceeds its length limit, and restart the host"
         );
     }
 }
