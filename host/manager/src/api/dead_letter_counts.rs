@@ -53,6 +53,16 @@ impl DeadLetters<'_> {
         self.shared.backout_queue(queue)
     }
 
+    /// Returns a queue's backout queue. If the queue is missing, returns the backout queue that it
+    /// would get from a plugin's manifest when it is defined.
+    #[must_use]
+    pub fn expected_backout_queue(self, queue: &QueueName) -> Option<QueueName> {
+        match self.attributes(queue) {
+            Some(attributes) => attributes.backout_queue.clone(),
+            None => self.shared.manifest_backouts.get(queue),
+        }
+    }
+
     /// Returns the queues whose backout queue is `backout`.
     #[must_use]
     pub fn sources_of(self, backout: &QueueName) -> Vec<QueueName> {

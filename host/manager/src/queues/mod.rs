@@ -22,6 +22,7 @@ mod history;
 pub(crate) mod homes;
 pub mod in_flight;
 pub(crate) mod lease_end;
+mod manifest_backouts;
 mod moved_puts;
 pub(crate) mod own_name;
 pub mod pending;
@@ -111,6 +112,7 @@ pub struct ManagerState {
     pub(crate) failing: failing::FailingQueues,
     pub(crate) share_refusals: share_refusals::ShareRefusals,
     pub(crate) alternate_losses: alternates::AlternateLosses,
+    pub(crate) manifest_backouts: manifest_backouts::ManifestBackouts,
     pub(crate) moved_puts: moved_puts::MovedPuts,
     /// The messages that handlers are working on, recorded for crash recovery.
     pub in_flight: InFlight,
@@ -236,6 +238,7 @@ impl ManagerState {
             failing: failing::FailingQueues::default(),
             share_refusals: share_refusals::ShareRefusals::default(),
             alternate_losses: alternates::AlternateLosses::default(),
+            manifest_backouts: manifest_backouts::ManifestBackouts::default(),
             moved_puts: moved_puts::MovedPuts::default(),
             history: History::default(),
             metrics: Metrics::default(),

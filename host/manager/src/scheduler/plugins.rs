@@ -66,6 +66,7 @@ impl Manager {
         let name = update.name.clone();
         let manifest = update.definitions.as_ref();
         self.schedules.stopped.set_manifest(&name, manifest);
+        self.shared.manifest_backouts.set(&name, manifest);
         self.cx.catalog.plugins.insert(name.clone(), update);
         check_plugin_alarm(&mut self.cx, &name, now);
         check_subscriptions(&mut self.cx, &name, now);
@@ -104,6 +105,7 @@ impl Manager {
         staged.finally(move |manager, written, now| {
             manager.cx.catalog.plugins.remove(&update.name);
             manager.schedules.stopped.set_manifest(&update.name, None);
+            manager.shared.manifest_backouts.set(&update.name, None);
             emit_plugin_event(&manager.shared, &update, now);
             check_plugin_alarm(&mut manager.cx, &update.name, now);
             check_subscriptions(&mut manager.cx, &update.name, now);

@@ -1,11 +1,11 @@
-//! The right `define` is not enough to undo an override of a manifest's backout queue or process.
+//! The right `define` is not enough to undo an override of a value in a manifest.
 
 use oncue_access::identity::{Grants, Role};
-use oncue_core::definition::{QueuePatch, Raw, Style};
+use oncue_core::definition::{QueuePatch, Style};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::task::ComponentVersion;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::guarded::{Guarded, patterns};
 
@@ -27,9 +27,14 @@ async fn start(grants: [Grants; 3]) -> (Guarded, String, Vec<String>) {
     let named = ["first", "second", "third"].into_iter().zip(grants);
     let tokens = Vec::from_iter(named.map(|(name, it)| (name, Role::Application, it)));
     let (guarded, admin, made) = Guarded::with(&tokens).await;
+    install(&guarded, json!({"backout-queue": "b"})).await;
+    (guarded, admin, made)
+}
+
+/// Installs a plugin whose manifest gives these `attributes` to the queue `work`.
+async fn install(guarded: &Guarded, attributes: Value) {
     let name = PluginName::new("p").expect("a name");
-    let backout = ("backout-queue".to_owned(), Raw::Text("b".to_owned()));
-    let patch = QueuePatch::parse(&Raw::Table(vec![backout])).expect("a definition");
+    let patch: QueuePatch = serde_json::from_value(attributes).expect("a definition");
     let version = ComponentVersion {
         plugin: name.clone(),
         digest: "d".repeat(64),
@@ -48,7 +53,6 @@ async fn start(grants: [Grants; 3]) -> (Guarded, String, Vec<String>) {
     };
     let plugins = guarded.server.handle.plugins();
     plugins.update(update).await.expect("applied");
-    (guarded, admin, made)
 }
 
 #[tokio::test]
@@ -99,4 +103,64 @@ async fn deleting_a_queue_whose_process_is_overridden_needs_bind() {
     // No manifest lists this queue, so defining it again would bind no process.
     let answer = guarded.call(&made[2], "DELETE", "/v1/queues/a").await;
     answer.is(204);
+}
+
+#[tokio::test]
+async fn a_definer_cannot_restore_any_value_that_it_may_not_set() {
+    for (name, value, other) in [
+        ("schedule", json!("0 0 1 1 *"), json!("")),
+        ("receives-alarms", json!("on"), json!("off")),
+        ("target", json!({"name": "bank"}), json!({"name": ""})),
+    ] {
+        let tokens = [
+            ("team", Role::Application, definer(&[], &[])),
+            ("operator", Role::Operator, Grants::default()),
+        ];
+        let (guarded, admin, made) = Guarded::with(&tokens).await;
+        install(&guarded, json!({name: value})).await;
+        let (team, operator) = (&made[0], &made[1]);
+        let (change, reset) = (|| json!({name: other}), || json!({name: null}));
+        guarded.json(&admin, "PATCH", WORK, change()).await.is(200);
+        let set = json!({"queue": {"work": {}}});
+        for answer in [
+            guarded.json(team, "PATCH", WORK, reset()).await,
+            guarded.json(team, "POST", "/v1/definitions", set).await,
+            guarded.call(team, "DELETE", WORK).await,
+        ] {
+            answer.problem(403, "not-permitted");
+        }
+        guarded.json(operator, "PATCH", WORK, reset()).await.is(200);
+        guarded.json(&admin, "PATCH", WORK, change()).await.is(200);
+        guarded.call(operator, "DELETE", WORK).await.is(204);
+    }
+}
+
+#[tokio::test]
+async fn a_definer_may_remove_overrides_that_restore_nothing_forbidden() {
+    let tokens = [("team", Role::Application, definer(&[], &[]))];
+    let (guarded, admin, made) = Guarded::with(&tokens).await;
+    install(&guarded, json!({"receives-alarms": "on", "max-tasks": 2})).await;
+    let change = || json!({"receives-alarms": "on", "max-tasks": 3});
+    guarded.json(&admin, "PATCH", WORK, change()).await.is(200);
+    let reset = json!({"receives-alarms": null, "max-tasks": null});
+    guarded.json(&made[0], "PATCH", WORK, reset).await.is(200);
+    guarded.json(&admin, "PATCH", WORK, change()).await.is(200);
+    guarded.call(&made[0], "DELETE", WORK).await.is(204);
+}
+
+#[tokio::test]
+async fn a_chain_of_backout_queues_continues_past_a_deleted_queue() {
+    let grants = [&["b"][..], &["b", "a"], &[]].map(|browse| Grants {
+        define: patterns(&["work", "a"]),
+        ..definer(&[], browse)
+    });
+    let (guarded, _, made) = start(grants).await;
+    guarded.call(&made[0], "DELETE", WORK).await.is(204);
+    let (path, link) = ("/v1/queues/a", || json!({"backout-queue": "work"}));
+    let answer = guarded.json(&made[0], "PATCH", path, link()).await;
+    answer.problem(403, "not-permitted");
+    // One of these tokens may already read `a`, and the other may not read `b`.
+    for token in &made[1..] {
+        guarded.json(token, "PATCH", path, link()).await.is(200);
+    }
 }

@@ -1,6 +1,6 @@
 //! Changes the definitions of queues, one at a time or as a set.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_access::audit::Entry;
 use oncue_access::identity::{ExchangeRight, Right};
@@ -16,7 +16,6 @@ use tokio::sync::MutexGuard;
 
 use super::diversion::can_divert;
 use super::facet::facet;
-use super::manifest_values::resets_backout;
 use crate::error::{Result, internal};
 use crate::journal::Record;
 use crate::need::printable;
@@ -27,7 +26,7 @@ use crate::session::Subject::*;
 facet!(Definitions, definitions, "definitions");
 
 /// The names of the queue attributes that can cause puts to be rejected, such as `max-depth`.
-const REFUSING_ATTRIBUTES: [&str; 5] = [
+pub(super) const REFUSING_ATTRIBUTES: [&str; 5] = [
     "idempotency-window",
     "max-depth",
     "max-message-length",
@@ -354,9 +353,7 @@ impl Definitions<'_> {
         attributes
             .iter()
             .try_for_each(|(name, value)| self.check_attribute(queue, name, value))?;
-        if attributes.iter().any(|(name, to)| resets_backout(name, to)) {
-            self.check_backout_reset(queue).await?;
-        }
+        self.check_resets(queue, patch).await?;
         match attributes.iter().any(|(name, _)| can_divert(name)) {
             true => self.check_queue_change(queue),
             false => Ok(()),
@@ -364,22 +361,25 @@ impl Definitions<'_> {
     }
 
     async fn check_changes(self, changes: &[DefinitionChange]) -> Result<()> {
-        let (mut diverting, mut resets) = (BTreeSet::new(), Vec::new());
+        let mut diverting = BTreeSet::new();
+        let mut resets = BTreeMap::<QueueName, QueuePatch>::new();
         for change in changes.iter().filter(|it| it.what == Defined::Queue) {
             if let Some(attribute) = change.attribute {
                 let value = change.to.as_ref().unwrap_or(&Raw::Null);
                 let queue = queue_name(&change.name)?;
                 self.check_attribute(&queue, attribute, value)?;
-                if resets_backout(attribute, value) {
-                    resets.push(queue.clone());
+                if matches!(value, Raw::Null)
+                    && !resets.entry(queue.clone()).or_default().reset(attribute)
+                {
+                    return Err(internal());
                 }
                 if can_divert(attribute) {
                     diverting.insert(queue);
                 }
             }
         }
-        for queue in resets {
-            self.check_backout_reset(&queue).await?;
+        for (queue, patch) in &resets {
+            self.check_resets(queue, patch).await?;
         }
         diverting
             .iter()
@@ -431,7 +431,12 @@ impl Definitions<'_> {
     ///
     /// Some attributes need more than the `define` right, and only those additional rights are
     /// checked here. For example, `process` selects the queue's handler and needs the `bind` right.
-    fn check_attribute(self, queue: &QueueName, attribute: &str, value: &Raw) -> Result<()> {
+    pub(super) fn check_attribute(
+        self,
+        queue: &QueueName,
+        attribute: &str,
+        value: &Raw,
+    ) -> Result<()> {
         self.check_fallback_of_change(queue, attribute, value)?;
         match (attribute, value) {
             ("process", _) => self.require(Right::Bind, queue),

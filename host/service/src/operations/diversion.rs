@@ -116,12 +116,15 @@ impl Session {
     }
 
     /// Returns `first` and every queue that its failed messages can reach through backout queues.
+    ///
+    /// The chain continues past a missing queue, because defining that queue restores the backout
+    /// queue in its manifest.
     fn backout_chain(&self, first: &QueueName) -> BTreeSet<QueueName> {
         let mut chain = BTreeSet::new();
         let mut next = Some(first.clone());
         // Definitions can change during the walk, so it could meet a queue twice.
         while let Some(link) = next.filter(|it| !chain.contains(it)) {
-            next = self.handle().dead_letters().backout_queue(&link);
+            next = self.handle().dead_letters().expected_backout_queue(&link);
             chain.insert(link);
         }
         chain
@@ -151,10 +154,10 @@ impl Session {
     /// The client might read them on `to` itself, or on any queue that they reach after `to`
     /// rejects, discards or fails to process them.
     fn could_read_at(&self, queue: &QueueName, to: &QueueName) -> bool {
-        let has_backout_queue = self.handle().dead_letters().backout_queue(to).is_some();
+        let backout = self.handle().dead_letters().expected_backout_queue(to);
         self.could_read_along(queue, to)
             || self.definitions().gains_from_fallback(queue)
-            || (has_backout_queue && self.could_read_elsewhere(queue))
+            || (backout.is_some() && self.could_read_elsewhere(queue))
     }
 
     /// Returns whether the client might be able to read the messages of `queue` if they were routed
