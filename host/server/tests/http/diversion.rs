@@ -270,3 +270,69 @@ async fn binding_a_queue_that_dead_letters_by_routing_key_needs_put_everywhere()
         guarded.json(token, "POST", SETS, set).await.is(status);
     }
 }
+
+/// Starts a server on which `failed` is the backout queue of `cards`. Of the three tokens, only the
+/// first would gain access to messages that move from `failed` to the dead-letter queue.
+async fn start_with_backout_queue() -> (Guarded, Vec<String>) {
+    let set = json!({"queue": {"failed": {}, "cards": {"backout-queue": "failed"}}});
+    let operator = |browse: &[&str]| Grants {
+        operate: patterns(&["*"]),
+        ..definer(browse, &[])
+    };
+    let grants = [
+        operator(&[DEAD_LETTER]),
+        operator(&[DEAD_LETTER, "cards"]),
+        operator(&["b"]),
+    ];
+    start(set, grants).await
+}
+
+#[tokio::test]
+async fn only_harmless_attributes_of_a_backout_queue_can_change() {
+    let (guarded, made) = start_with_backout_queue().await;
+    let (path, mut allowed) = ("/v1/queues/failed", Vec::new());
+    for name in QUEUE_ATTRIBUTES.iter().map(|it| it.name) {
+        let reset = json!({name: null});
+        let answer = guarded.json(&made[0], "PATCH", path, reset).await;
+        if answer.json()["code"] != "not-permitted" {
+            answer.is(200);
+            allowed.push(name);
+        }
+    }
+    let harmless = "description service-interval alarm-oldest alarm-depth-high alarm-depth-low";
+    assert_eq!(allowed.join(" "), harmless);
+
+    for body in [json!({"get": "disabled"}), json!({"trigger": "none"})] {
+        let set = json!({"queue": {"failed": body}});
+        guarded.json(&made[0], "POST", SETS, set).await.is(403);
+        for (token, status) in made.iter().zip([403, 200, 200]) {
+            let answer = guarded.json(token, "PATCH", path, body.clone()).await;
+            answer.is(status);
+        }
+    }
+    // Repeating a value and enabling gets are both harmless.
+    let body = json!({"trigger": "none", "get": "enabled"});
+    guarded.json(&made[0], "PATCH", path, body).await.is(200);
+}
+
+#[tokio::test]
+async fn stopping_a_backout_queue_reveals_no_failed_messages() {
+    let (guarded, made) = start_with_backout_queue().await;
+    for (action, statuses) in [
+        ("failed/pause", [403, 200, 200]),
+        ("failed/resume", [200, 200, 200]),
+        ("cards/pause", [200, 200, 200]),
+    ] {
+        let path = format!("/v1/queues/{action}");
+        for (token, status) in made.iter().zip(statuses) {
+            guarded.call(token, "POST", &path).await.is(status);
+        }
+    }
+    let path = "/v1/queues/failed/trigger";
+    for (on, statuses) in [(false, [403, 200, 200]), (true, [200, 200, 200])] {
+        for (token, status) in made.iter().zip(statuses) {
+            let body = json!({"on": on});
+            guarded.json(token, "POST", path, body).await.is(status);
+        }
+    }
+}

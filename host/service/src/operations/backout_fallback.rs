@@ -1,4 +1,4 @@
-//! Keeps the right `define` from revealing a queue's failed messages on the dead-letter queue.
+//! Keeps the rights `define` and `operate` from revealing failed messages on the dead-letter queue.
 //!
 //! Failed messages fall back to the dead-letter queue if their backout queue is missing or refuses
 //! them, and when they expire there. A caller that may read the dead-letter queue may cause that
@@ -10,15 +10,33 @@ use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 
 use super::Definitions;
-use crate::error::{Result, internal};
+use super::diversion::can_divert;
+use super::manifest_values::has_reset;
+use crate::error::Result;
 
-/// The queue attributes whose change can send failed messages to the dead-letter queue instead of a
-/// backout queue.
-///
-/// - On the source queue, `backout-queue` selects the destination, and `default-expiry` can make
-///   messages expire.
-/// - On the backout queue, `max-depth` and `put` can make it reject messages.
-const ATTRIBUTES: [&str; 4] = ["backout-queue", "default-expiry", "max-depth", "put"];
+/// Returns the attributes that result from setting `attribute`, or `None` if they are unknown.
+fn changed(before: &QueueAttributes, attribute: &str, value: &Raw) -> Option<QueueAttributes> {
+    // A reset can restore a manifest's value, which `before` does not show.
+    if has_reset(value) {
+        return None;
+    }
+    let change = Raw::Table(vec![(attribute.to_owned(), value.clone())]);
+    let patch = QueuePatch::parse(&change).ok()?;
+    let mut after = before.clone();
+    patch.apply(&mut after);
+    Some(after)
+}
+
+/// Returns whether `after` differs from `before` at most by a higher `max-depth`, or by enabling
+/// puts, gets or the trigger.
+fn only_relaxes(before: &QueueAttributes, after: &QueueAttributes) -> bool {
+    let mut relaxed = before.clone();
+    relaxed.max_depth = before.max_depth.max(after.max_depth);
+    relaxed.put |= after.put;
+    relaxed.get |= after.get;
+    relaxed.trigger_control |= after.trigger_control;
+    relaxed == *after
+}
 
 impl Definitions<'_> {
     /// Fails if deleting `queue` could expose failed messages to a client that may not read them.
@@ -41,34 +59,41 @@ impl Definitions<'_> {
         attribute: &str,
         value: &Raw,
     ) -> Result<()> {
-        // Some changes, such as lowering a backout queue's `max-depth`, divert failed messages to
-        // the dead-letter queue, which the client may be able to read.
-        if !ATTRIBUTES.contains(&attribute) || !self.gains_from_fallback(queue) {
+        if !can_divert(attribute) || !self.gains_from_fallback(queue) {
             return Ok(());
-        }
-        if matches!(value, Raw::Null) {
-            // The caller does not choose the limit to which a reset returns.
-            return match attribute {
-                "backout-queue" => self.check_as_source(queue),
-                _ => Ok(()),
-            };
         }
         let Some(before) = self.handle().dead_letters().attributes(queue) else {
             return Ok(());
         };
-        let change = Raw::Table(vec![(attribute.to_owned(), value.clone())]);
-        let patch = QueuePatch::parse(&change).map_err(|_| internal())?;
-        let mut after = QueueAttributes::clone(&before);
-        patch.apply(&mut after);
+        let after = changed(&before, attribute, value);
         let lifetime = |it: &QueueAttributes| it.default_expiry.unwrap_or(u64::MAX);
         // Any other backout queue could be missing or full.
-        if after.backout_queue != before.backout_queue || lifetime(&after) < lifetime(&before) {
+        let diverts = match &after {
+            Some(it) => {
+                it.backout_queue != before.backout_queue || lifetime(it) < lifetime(&before)
+            }
+            // `check_resets` checks any `default-expiry` that a reset restores.
+            None => attribute == "backout-queue",
+        };
+        if diverts {
             self.check_as_source(queue)?;
         }
-        if after.max_depth < before.max_depth || (before.put && !after.put) {
-            self.check_as_backout_queue(queue)?;
+        // Most attributes can stall a backout queue's consumers until its messages expire or it
+        // fills up, so only the changes that are known to be harmless pass.
+        match after.is_some_and(|it| only_relaxes(&before, &it)) {
+            true => Ok(()),
+            false => self.check_as_backout_queue(queue),
         }
-        Ok(())
+    }
+
+    /// Fails if pausing `queue` or turning off its trigger could expose failed messages to a client
+    /// that may not read them.
+    pub(super) fn check_fallback_of_stop(self, queue: &QueueName) -> Result<()> {
+        let exists = self.handle().dead_letters().attributes(queue).is_some();
+        match exists && self.gains_from_fallback(queue) {
+            true => self.check_as_backout_queue(queue),
+            false => Ok(()),
+        }
     }
 
     /// Returns whether the client would gain access to a message that moved from `queue` to the
@@ -106,16 +131,16 @@ impl Definitions<'_> {
         }
     }
 
-    /// Returns the `not-permitted` error for a client that tries to alter or delete `queue` without
-    /// the right to read it.
+    /// Returns the `not-permitted` error for a client that tries to alter, stop or delete `queue`
+    /// without the right to read it.
     fn fallback_refusal(self, queue: &QueueName) -> ApiError {
         // Name only `queue`, because the client may not be allowed to see its backout queue or its
         // sources.
         let text = format!(
             "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\". \
-             Altering or deleting the queue could send failed messages to the dead-letter queue, \
-             where the token could read them. Ask an administrator to make the change, or to grant \
-             one of these rights",
+             Altering, stopping or deleting the queue could send failed messages to the \
+             dead-letter queue, where the token could read them. Ask an administrator to make the \
+             change, or to grant one of these rights",
             token = self.identity().name
         );
         ApiError::new(Code::NotPermitted, text)

@@ -15,7 +15,7 @@ use super::definitions::REFUSING_ATTRIBUTES;
 use crate::error::Result;
 
 /// Returns whether `value` resets an attribute, or a part of one such as `target.rate`.
-fn has_reset(value: &Raw) -> bool {
+pub(super) fn has_reset(value: &Raw) -> bool {
     match value {
         Raw::Table(parts) => parts.iter().any(|(_, part)| has_reset(part)),
         other => matches!(other, Raw::Null),

@@ -189,7 +189,12 @@ impl Queues<'_> {
 
     /// Turns a queue's trigger on or off.
     pub async fn trigger(self, queue: &QueueName, on: bool) -> Result<QueueView> {
-        let work = self.handle().queues().set_trigger(queue.clone(), on);
+        let work = async {
+            if !on {
+                self.definitions().check_fallback_of_stop(queue)?;
+            }
+            self.handle().queues().set_trigger(queue.clone(), on).await
+        };
         let mut view = self.perform(TriggerQueue, OnQueue(queue), work).await?;
         redaction::queue(self.identity(), &mut view);
         Ok(view)
@@ -199,6 +204,9 @@ impl Queues<'_> {
     pub async fn pause(self, queue: &QueueName, paused: bool) -> Result<QueueView> {
         let operation = if paused { PauseQueue } else { ResumeQueue };
         let work = async {
+            if paused {
+                self.definitions().check_fallback_of_stop(queue)?;
+            }
             self.handle().queues().pause(queue.clone(), paused).await?;
             self.handle().queues().get(queue.clone()).await
         };
