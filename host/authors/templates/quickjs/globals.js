@@ -52,19 +52,34 @@ String.prototype.localeCompare = function (other, locale, options) {
   throw new RangeError("localeCompare has no locales or options here; compare keys of your own");
 };
 
-// The engine's own uses the engine's promises.
-Array.fromAsync = (items, map = (item) => item, receiver = undefined) =>
+// The engine's own uses the engine's promises. Each item is awaited before the next is requested.
+Array.fromAsync = (items, map = undefined, receiver = undefined) =>
   new Promise((resolve, reject) => {
-    const iterator = items[Symbol.asyncIterator]?.() ?? Array.from(items).values();
+    if (map !== undefined && typeof map !== "function") {
+      throw new TypeError("the second argument of Array.fromAsync is not a function");
+    }
+    const asynchronous = items[Symbol.asyncIterator]?.();
+    const iterator =
+      asynchronous ?? items[Symbol.iterator]?.() ?? Array.prototype.values.call(items);
     const all = [];
+    const close = (error) => {
+      const fail = () => reject(error);
+      new Promise((closed) => closed(iterator.return?.())).then(fail, fail);
+    };
+    const add = (item) => {
+      all.push(item);
+      step();
+    };
     const take = ({ done, value }) => {
       if (done) return resolve(all);
-      return Promise.resolve(value)
-        .then((item) => map.call(receiver, item, all.length))
-        .then((item) => all.push(item))
-        .then(step);
+      if (asynchronous && !map) return add(value);
+      const mapped = (item) => (map ? map.call(receiver, item, all.length) : item);
+      const item = asynchronous
+        ? Promise.resolve().then(() => mapped(value))
+        : Promise.resolve(value).then(mapped);
+      return void item.then(add, close);
     };
-    const step = () => void Promise.resolve(iterator.next()).then(take).catch(reject);
+    const step = () => void new Promise((next) => next(iterator.next())).then(take).catch(reject);
     step();
   });
 
