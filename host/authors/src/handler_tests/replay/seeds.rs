@@ -29,9 +29,11 @@ const SCATTERED_FAILURES: u32 = 12;
 /// recording starts, whereas the replay's fresh instance must do so again.
 const MIN_RANDOM_BYTES: usize = 4 << 10;
 
-/// The maximum offset added to recorded clock readings in a replay, in nanoseconds. The offset
+/// The maximum offset added to recorded readings of the monotonic clock, in nanoseconds. The offset
 /// varies the seeds that handlers derive from the time.
-const MAX_CLOCK_SHIFT: u64 = 1_000_000;
+const MAX_MONOTONIC_SHIFT: u64 = 1_000_000;
+
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// The result of replaying a recorded failure with the new plugin version and one random seed.
 pub(super) enum Attempt {
@@ -85,8 +87,8 @@ pub(super) fn may_be_seeded(recording: &Recording) -> bool {
 }
 
 /// Returns a copy of the recording that gives the handler different random numbers. The random
-/// bytes are replaced. The clock readings are shifted by less than a millisecond, in case the
-/// handler seeds its generator from the time.
+/// bytes are replaced. The clock readings are shifted, in case the handler seeds its generator from
+/// the time.
 pub(super) fn reseeded(recording: &Recording, seed: u32) -> Recording {
     let number = |index: usize| {
         let mut hasher = DefaultHasher::new();
@@ -97,12 +99,19 @@ pub(super) fn reseeded(recording: &Recording, seed: u32) -> Recording {
     let bytes = (1..).flat_map(|index| number(index).to_le_bytes());
     let mut copy = recording.clone();
     copy.random = Blob(bytes.take(length).collect());
-    let shift = number(0) % MAX_CLOCK_SHIFT;
-    let clocks = &mut copy.clocks;
-    for reading in clocks.wall.iter_mut().chain(&mut clocks.monotonic) {
-        *reading = reading.saturating_add(shift);
+    for reading in &mut copy.clocks.wall {
+        *reading = reading.saturating_add(wall_shift(seed, number(0)));
+    }
+    for reading in &mut copy.clocks.monotonic {
+        *reading = reading.saturating_add(number(0) % MAX_MONOTONIC_SHIFT);
     }
     copy
+}
+
+/// Returns the offset of the wall clock for `seed`, in nanoseconds. Each seed has a second of its
+/// own, because `srand(time(NULL))` ignores anything smaller.
+fn wall_shift(seed: u32, random: u64) -> u64 {
+    u64::from(seed) * 2 * NANOS_PER_SECOND + random % NANOS_PER_SECOND
 }
 
 /// Replays the original and the new version with different seeds, until the new version's success
@@ -148,6 +157,13 @@ mod tests {
 
     fn fails_every(period: u32) -> Option<impl Fn(u32) -> bool> {
         Some(move |seed: u32| seed.is_multiple_of(period))
+    }
+
+    #[test]
+    fn no_two_seeds_read_the_same_second() {
+        let second = |seed, random| (999_999_999 + wall_shift(seed, random)) / NANOS_PER_SECOND;
+        assert!(second(1, 0) > 0);
+        assert!((1..MAX_SEEDS).all(|seed| second(seed, 999_999_999) < second(seed + 1, 0)));
     }
 
     #[test]
