@@ -1,8 +1,9 @@
 //! Compares a queue's attributes at its old and new home before a move.
 //!
-//! A difference prevents the move if it could lose, duplicate, reorder or stop messages, or loosen
-//! a limit on the queue's target. Other differences, such as alarm thresholds, are allowed. The
-//! checks for a missing pause, limit or schedule are in [`super::Safeguard`].
+//! A difference prevents the move if it could lose, duplicate, reorder or stop messages, loosen a
+//! limit on the queue's target, or turn off an alarm about waiting messages. Other differences,
+//! such as alarm thresholds, are allowed. The checks for a missing pause, limit or schedule are in
+//! [`super::Safeguard`].
 
 use std::collections::BTreeMap;
 
@@ -116,6 +117,14 @@ fn message_checks(old: &QueueAttributes, new: &QueueAttributes) -> Vec<Check> {
             "default-expiry",
             is_shorter(new.default_expiry, old.default_expiry),
         ),
+        (
+            "service-interval",
+            old.service_interval > 0 && new.service_interval == 0,
+        ),
+        (
+            "alarm-oldest",
+            old.alarm_oldest.is_some() && new.alarm_oldest.is_none(),
+        ),
     ]
 }
 
@@ -189,8 +198,8 @@ mod tests {
     fn every_attribute_is_compared_or_known_to_be_harmless() {
         let checked_elsewhere = "schedule max-depth max-message-length target.breaker put home";
         let harmless = "description trigger-data refire-interval backoff.initial backoff.max \
-                        retry.jitter input-linger service-interval alarm-oldest alarm-depth-high \
-                        alarm-depth-low receives-alarms usage";
+                        retry.jitter input-linger alarm-depth-high alarm-depth-low \
+                        receives-alarms usage";
         let queue = QueueAttributes {
             process: Some("p".parse().expect("valid")),
             ..QueueAttributes::default()
@@ -204,6 +213,18 @@ mod tests {
         known.sort_unstable();
         all.sort_unstable();
         assert_eq!(known, all);
+    }
+
+    #[test]
+    fn a_move_may_change_an_alarm_threshold_but_not_turn_the_alarm_off() {
+        let with = |service_interval, alarm_oldest| QueueAttributes {
+            service_interval,
+            alarm_oldest,
+            ..QueueAttributes::default()
+        };
+        let source = attribute_values(&with(2_000, Some(2_000)));
+        assert!(required_changes(&source, &with(9_000, Some(9_000))).is_empty());
+        assert_eq!(required_changes(&source, &with(0, None)).len(), 2);
     }
 
     #[test]

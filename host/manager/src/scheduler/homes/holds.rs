@@ -12,6 +12,7 @@ use oncue_core::trigger::{ConditionSource, HoldReason, Verdict};
 
 use crate::contract::channel::BATCH_BYTES;
 use crate::queues::ManagerState;
+use crate::queues::channel::blocked_groups::any_outgoing_blocker;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::task_table::ActiveTask;
@@ -131,7 +132,28 @@ pub(crate) fn home_fault(
                 || may_carry(&cx.shared, &it.queue, queue)
         }),
     };
-    Some(Fault::new("home", change.refusal(queue, own)?))
+    let refusal = change.refusal(queue, own).or_else(|| {
+        change
+            .before
+            .and_then(|_| blocked_group_refusal(&cx.shared, queue))
+    });
+    Some(Fault::new("home", refusal?))
+}
+
+/// Returns why `home` may not change if a dead letter blocks a group of outgoing messages for
+/// `queue`. The block applies only to the old home, so puts to the new home would bypass it.
+fn blocked_group_refusal(shared: &ManagerState, queue: &QueueName) -> Option<String> {
+    match any_outgoing_blocker(shared, queue) {
+        Ok(Some(blocker)) => Some(format!(
+            "cannot change yet. A message group of the queue is blocked, and the change would let \
+             later messages overtake the blocker. First redrive or discard dead letter {id}",
+            id = blocker.id
+        )),
+        Ok(None) => None,
+        Err(error) => Some(format!(
+            "cannot change, because the check for blocked message groups failed: {error}"
+        )),
+    }
 }
 
 fn may_carry(shared: &ManagerState, transmission: &QueueName, queue: &QueueName) -> bool {

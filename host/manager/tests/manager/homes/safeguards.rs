@@ -268,9 +268,8 @@ fn a_queue_does_not_move_away_from_a_dead_letter_that_blocks_a_group() {
     net.order(A, to(B)).unwrap();
 }
 
-#[test]
-fn a_queue_does_not_move_to_a_sender_that_has_blocked_one_of_its_groups() {
-    let mut net = Net::new();
+/// Blocks a group of the messages that B sends to `q` at A. Returns the dead letter's id.
+fn block_outgoing_group(net: &mut Net) -> String {
     net.at[B].define("narrow", &[("max-message-length", "1")]);
     net.at[C].put("narrow@b", "too long");
     net.finish();
@@ -287,12 +286,34 @@ fn a_queue_does_not_move_to_a_sender_that_has_blocked_one_of_its_groups() {
         ..Unit::default()
     };
     net.at[B].memory.commit(unit).wait().unwrap();
-    refused(net.order(A, to(B)), &id.to_string());
+    id.to_string()
+}
+
+#[test]
+fn a_queue_does_not_move_to_a_sender_that_has_blocked_one_of_its_groups() {
+    let mut net = Net::new();
+    let id = block_outgoing_group(&mut net);
+    refused(net.order(A, to(B)), &id);
     let (handle, all) = (net.at[B].handle.clone(), DeadLetterFilter::default());
     net.at[B]
         .ask(handle.dead_letters().discard(&name(DEAD), &all))
         .unwrap();
     net.order(A, to(B)).unwrap();
+}
+
+#[test]
+fn a_sender_keeps_the_old_home_while_a_dead_letter_blocks_one_of_its_groups() {
+    let mut net = Net::new();
+    let id = block_outgoing_group(&mut net);
+    net.order(A, to(C)).unwrap();
+    net.finish();
+    refused(net.at[B].try_define("q", &[("home", "c")]), &id);
+    net.at[B].define("q", &[("home", "a")]);
+    let (handle, all) = (net.at[B].handle.clone(), DeadLetterFilter::default());
+    net.at[B]
+        .ask(handle.dead_letters().discard(&name(DEAD), &all))
+        .unwrap();
+    net.at[B].define("q", &[("home", "c")]);
 }
 
 #[test]
