@@ -126,7 +126,7 @@ fn a_queue_moves_to_a_home_with_safer_or_harmless_differences() {
     let attributes = [
         ("target.rate", "100/m"),
         ("idempotency-window", "1h"),
-        ("alarm-oldest", "never"),
+        ("alarm-oldest", "1h"),
         ("description", "another"),
     ];
     net.at[B].define("q", &attributes);
