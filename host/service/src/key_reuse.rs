@@ -93,7 +93,13 @@ impl Session {
     /// Returns whether the client may read the messages on `queue`, by getting or browsing them.
     pub(crate) fn may_read(&self, queue: &QueueName) -> bool {
         let identity = self.identity();
-        identity.may_on(Right::Browse, queue) || identity.may_on(Right::Get, queue)
+        // No message can be read through a name with `@MANAGER`, so a grant on such a name says
+        // nothing about the local queue or transmission queue that holds the messages.
+        let has = |right| match queue.is_remote() {
+            true => identity.role.gives(right),
+            false => identity.may_on(right, queue),
+        };
+        has(Right::Browse) || has(Right::Get)
     }
 
     /// Limits how often a client may reuse an idempotency key in a forwarded put to a queue that it

@@ -45,3 +45,22 @@ async fn the_count_of_guesses_ends_with_the_key() {
     put(&host, &made[0], 8, 201).await;
     put(&host, &made[0], 9, 409).await;
 }
+
+#[tokio::test]
+async fn a_grant_to_read_a_remote_name_does_not_lift_the_limit_on_guesses() {
+    let rights = grants(&["*@berlin"], &["*@berlin"], &["*@berlin"]);
+    let (host, admin, made) = Guarded::with(&[("sender", Role::Application, rights)]).await;
+    let channel = json!({"url": "https://berlin.example", "token-secret": "key"});
+    let path = "/v1/channels/berlin";
+    host.json(&admin, "PUT", path, channel).await.is(201);
+    let put = async |token, pin: u32| {
+        let put = json!({"queue": "a@berlin", "body": format!("{pin}"), "idempotency-key": "k"});
+        host.json(token, "POST", "/v1/units", json!({"puts": [put]}))
+            .await
+    };
+    put(&admin, 7).await.is(201);
+    for pin in 1..=3 {
+        put(&made[0], pin).await.is(409);
+    }
+    put(&made[0], 7).await.is(403);
+}
