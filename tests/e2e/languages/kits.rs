@@ -207,7 +207,7 @@ fn the_go_kit_does_a_handlers_usual_work() {
     });
     kit.puts("zone", "Asia/Kolkata", "05:30");
     kit.fails("unread", "abc", "a *strings.Reader is not a body");
-    kit.fails("unexported", "abc", "its JSON form is {}");
+    go_loses_no_error(&kit);
     kit.fails("add", "[]", "rejected: the body is not the expected JSON");
     assert_eq!(kit.wrong("churn", "abc", json!([])), json!([]));
     for case in [
@@ -318,4 +318,21 @@ fn the_c_kit_does_a_handlers_usual_work() {
     let echo = format!("{}/echo", kit.web.origin());
     kit.fails("http-without-length", &echo, "set .length");
     kit.fails("http-truncated", &echo, "shorter than its Content-Length");
+}
+
+/// Checks that neither JSON encoding nor a deferral hides an error.
+fn go_loses_no_error(kit: &Kit) {
+    for case in [
+        "unexported",
+        "nested-error",
+        "error-pointer",
+        "omitted-and-unexported",
+    ] {
+        kit.fails(case, "abc", "its JSON form is {}");
+    }
+    let text = r#"{"Empty":{}}"#;
+    let puts = json!([{"queue": "kit.out", "text": text, "content-type": "application/json"}]);
+    assert_eq!(kit.wrong("omitted-error", "abc", puts), json!([]));
+    kit.fails("error-and-defer", "disk on fire", "retry: disk on fire");
+    kit.fails("defer-and-reject", "abc", "rejected: ");
 }

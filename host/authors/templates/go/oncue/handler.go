@@ -84,9 +84,39 @@ func RetryAfter(after time.Duration, format string, values ...any) error {
 	return &failure{fmt.Errorf(format, values...), retried, milliseconds(after, true)}
 }
 
-// Defer is the error for "not now": the message comes again, and no attempt is counted.
+// Defer is the error for "not now": the message comes again, and no attempt is counted. If it is
+// joined with another error, as by [errors.Join], the other error decides and the attempt counts.
 func Defer(after time.Duration) error {
 	return &failure{fmt.Errorf("deferred for %v", after), deferred, milliseconds(after, true)}
+}
+
+// failureOf returns the first failure that err wraps, or a plain retry if there is none.
+func failureOf(err error) *failure {
+	end := &failure{kind: retried}
+	errors.As(err, &end)
+	return end
+}
+
+// withoutDeferrals returns the causes of err that do not come from [Defer].
+func withoutDeferrals(err error) (causes []error) {
+	switch err := err.(type) {
+	case nil:
+		return nil
+	case *failure:
+		if err.kind == deferred {
+			return nil
+		}
+	case interface{ Unwrap() error }:
+		if cause := err.Unwrap(); cause != nil {
+			return withoutDeferrals(cause)
+		}
+	case interface{ Unwrap() []error }:
+		for _, cause := range err.Unwrap() {
+			causes = append(causes, withoutDeferrals(cause)...)
+		}
+		return causes
+	}
+	return []error{err}
 }
 
 func milliseconds(length time.Duration, isSome bool) abi.Option[uint64] {
@@ -126,8 +156,13 @@ func onMessage(handle uint32) (address uint32) {
 	}
 	var reason string
 	if err != nil {
-		end := &failure{kind: retried}
-		errors.As(err, &end)
+		end := failureOf(err)
+		if end.kind == deferred {
+			// A deferral has no reason, so it would hide the errors that are joined with it.
+			if others := errors.Join(withoutDeferrals(err)...); others != nil {
+				end = failureOf(others)
+			}
+		}
 		result.failed, result.kind, result.after = 1, end.kind, end.after
 		reason = strings.ToValidUTF8(err.Error(), "\uFFFD")
 		// Under WASI, package net simulates a network in which no server is up. Its errors
