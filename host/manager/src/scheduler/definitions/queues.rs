@@ -28,7 +28,7 @@ use crate::scheduler::declared::conflicts::{
     attribute_faults, lifetime_fault, limit_faults, restore_declared_defaults,
 };
 use crate::scheduler::exchanges::{with_manifest_bindings, with_unbound};
-use crate::scheduler::homes::holds::home_fault;
+use crate::scheduler::homes::holds::{deletion_refusal, home_fault};
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{delete_row, queue_row, row};
 use crate::scheduler::schedules::Schedules;
@@ -234,6 +234,9 @@ impl Manager {
             return Err(ApiError::new(Code::QueueInUse, text));
         }
         self.shared.check_no_move(name)?;
+        if let Some(text) = deletion_refusal(&self.shared, entry) {
+            return Err(ApiError::new(Code::QueueInUse, text));
+        }
         if entry.gate.running() > 0 {
             let text = format!(
                 "queue \"{name}\" has {tasks} running; pause the queue and wait until none is \

@@ -156,6 +156,25 @@ fn blocked_group_refusal(shared: &ManagerState, queue: &QueueName) -> Option<Str
     }
 }
 
+/// Returns why the queue `entry` may not be deleted, or `None` if it may. Defining the queue again
+/// with another `home` would bypass a block on its outgoing messages.
+pub(crate) fn deletion_refusal(shared: &ManagerState, entry: &QueueEntry) -> Option<String> {
+    entry.attributes.home_elsewhere(&shared.name)?;
+    let queue = &entry.name;
+    Some(match any_outgoing_blocker(shared, queue).transpose()? {
+        Ok(blocker) => format!(
+            "queue \"{queue}\" cannot be deleted yet. One of its message groups is blocked, and a \
+             new queue of that name could let later messages overtake the blocker. First redrive \
+             or discard dead letter {id}",
+            id = blocker.id
+        ),
+        Err(error) => format!(
+            "queue \"{queue}\" cannot be deleted, because the check for blocked message groups \
+             failed: {error}"
+        ),
+    })
+}
+
 fn may_carry(shared: &ManagerState, transmission: &QueueName, queue: &QueueName) -> bool {
     let depth = shared.depth(transmission);
     let store = &shared.store;

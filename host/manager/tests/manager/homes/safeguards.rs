@@ -317,6 +317,22 @@ fn a_sender_keeps_the_old_home_while_a_dead_letter_blocks_one_of_its_groups() {
 }
 
 #[test]
+fn a_sender_keeps_the_queue_while_a_dead_letter_blocks_one_of_its_groups() {
+    let mut net = Net::new();
+    let id = block_outgoing_group(&mut net);
+    let (handle, all) = (net.at[B].handle.clone(), DeadLetterFilter::default());
+    for force in [false, true] {
+        refused(net.at[B].ask(handle.queues().delete(name("q"), force)), &id);
+    }
+    net.at[B]
+        .ask(handle.dead_letters().discard(&name(DEAD), &all))
+        .unwrap();
+    net.at[B]
+        .ask(handle.queues().delete(name("q"), false))
+        .unwrap();
+}
+
+#[test]
 fn a_third_manager_keeps_the_old_home_while_a_handler_has_an_uncommitted_put_for_it() {
     let mut net = Net::new();
     net.order(A, to(B)).unwrap();
