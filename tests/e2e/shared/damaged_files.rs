@@ -6,7 +6,7 @@ use std::fs;
 use super::database::Database;
 use super::hosts::{join, owner, start};
 use super::plugins::STEADY;
-use super::tokens::status;
+use super::tokens::{revoke, status};
 use crate::auth::token;
 use crate::host::Dirs;
 use crate::plugins::{MANIFEST, serves, version};
@@ -41,6 +41,25 @@ fn a_running_host_repairs_the_token_list_and_an_emptied_list_admits_nobody() {
     assert_eq!(status(&b, "none"), 401);
     let _a = join(&home, &database.url(), "a", &STEADY);
     until("the token to return", || status(&b, &admin) == 200);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn an_outdated_host_does_not_restore_a_revoked_token_to_an_emptied_list() {
+    let database = Database::start();
+    let (homes, [a, b]) = start(&database.url(), &STEADY);
+    let [kept, gone] = ["kept", "gone"].map(|name| token(&homes[1], &[name, "--role", "admin"]));
+    until("the owner to know them", || {
+        [gone.as_str(), "none"].map(|token| status(&a, token)) == [200, 401]
+    });
+    assert_eq!(b.stop(), 0);
+    assert_eq!(revoke(&homes[0], "gone").0, 0);
+    assert_eq!(a.stop(), 0);
+    database.psql("UPDATE oncue.documents SET body = '' WHERE name = 'tokens'");
+
+    let b = join(&homes[1], &database.url(), "b", &STEADY);
+    owner([&b]);
+    assert_eq!([&kept, &gone].map(|token| status(&b, token)), [200, 401]);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! The store's tokens take effect in memory even if the file cannot be written. Each host reports
 //! the revision that is in effect, and a revocation is complete once all running hosts have it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
@@ -26,6 +27,9 @@ const NAME: &str = "tokens";
 
 /// The name of the database record that marks a store as having had a token. Without it, an emptied
 /// token list would look like that of a new store, which needs no authentication.
+///
+/// The record's body is a copy of the revocation list, with one entry per line. Without the copy, a
+/// host with an outdated tokens file could upload a revoked token to an emptied list.
 const MARKER: &str = "tokens-required";
 
 /// A key in the status report that each host publishes. Its value is the revision of the access
@@ -42,7 +46,7 @@ struct Exchange {
     files: Files,
     revision: String,
     set: TokenSet,
-    /// Whether the database is known to have the [`MARKER`].
+    /// Whether the database is known to have the [`MARKER`], with every revocation in `set`.
     is_marked: bool,
     /// The local tokens file as it was after the last merge with the shared database. It is used to
     /// detect local edits. `None` forces another merge.
@@ -229,15 +233,15 @@ impl Exchange {
     fn read(&mut self) -> io::Result<()> {
         if let Some((revision, body)) = self.files.read(NAME, &self.revision)? {
             let mut set = parse(&body)?;
-            self.is_marked = self.files.fact(MARKER)?.is_some();
-            if self.is_marked {
-                set.require();
-            }
+            let marker = self.files.fact(MARKER)?;
+            self.is_marked = marker.is_some_and(|text| apply_marker(&mut set, &text));
             (self.set, self.revision, self.merged) = (set, revision, None);
         }
         if self.set.is_required() && !self.is_marked {
+            // If this overwrites a newer copy, the next read finds a new revision and restores it.
+            let revoked = Vec::from_iter(self.set.revoked().iter().map(String::as_str)).join("\n");
             // A full database must not keep the tokens from taking effect. The next poll retries.
-            self.is_marked = self.files.record_fact(MARKER, "", false).is_ok();
+            self.is_marked = self.files.record_fact(MARKER, &revoked, true).is_ok();
         }
         Ok(())
     }
@@ -254,6 +258,16 @@ impl Exchange {
         });
         written.map(drop)
     }
+}
+
+/// Makes `set` require authentication, and adds the revocations in `text`, the body of the
+/// [`MARKER`]. Returns whether `text` has all of the set's revocations.
+fn apply_marker(set: &mut TokenSet, text: &str) -> bool {
+    let copied: BTreeSet<String> = text.lines().map(str::to_owned).collect();
+    let is_complete = set.revoked().is_subset(&copied);
+    set.require();
+    set.add_revoked(copied);
+    is_complete
 }
 
 /// Edits the tokens in a database that no host is using.
