@@ -117,3 +117,12 @@ fn the_doctor_fails_settings_that_a_start_would_refuse() {
     assert!(text.contains("\"access\" (fail"), "{text}");
     assert!(text.contains("\"plugin keys\" (fail"), "{text}");
 }
+
+#[test]
+fn the_doctor_warns_of_ignored_settings_even_if_quiet() {
+    let (_home, host) = with_queues();
+    let talk = |flags: &[&str]| oncue(&host, &[&["doctor", "--quiet"], flags].concat()).2;
+    let store = ["--store", "postgres://oncue@127.0.0.1/oncue"];
+    assert!(talk(&store).contains("add --here"));
+    assert!(!talk(&[]).contains("add --here"));
+}

@@ -144,6 +144,20 @@ fn a_dead_letter_that_failed_again_holds_back_its_group() {
 }
 
 #[test]
+fn from_warns_that_it_omits_a_dead_letter_that_failed_again() {
+    let (_home, host) = with_queues();
+    done(&host, &["queue", "alter", "q", "backout-queue=r"]);
+    dead_group(&host);
+    let warns = || {
+        let (_, _, talk) = oncue(&host, &["dlq", "list", "--from", "q"]);
+        talk.contains("--from r")
+    };
+    assert!(!warns());
+    settle_next(&host, "r", "nack");
+    crate::wait::until("the warning", warns);
+}
+
+#[test]
 fn a_resend_warns_of_the_order_only_for_a_grouped_message() {
     let (_home, host) = with_queues();
     let [first, _, _] = dead_group(&host);

@@ -148,11 +148,12 @@ fn require_complete(
         }
     }
     // A filter is meant to leave out expired and resent dead letters, but an id is not.
-    let left = match selection.id.is_empty() {
-        true => count_of(total, "stayed"),
-        false => count_matched(total, 0),
+    let left = count_matched(total, 0);
+    let is_complete = match selection.id.is_empty() {
+        true => count_of(total, "stayed") == 0,
+        false => left == 0,
     };
-    if left == 0 {
+    if is_complete {
         return Ok(());
     }
     let (done, left) = (messages(settled), format_number(left));

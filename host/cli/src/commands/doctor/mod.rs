@@ -53,7 +53,7 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
         check_all(context, &config)
     };
     if has_settings && lines.iter().any(|line| line.of == Of::Host) {
-        context.screen.say(
+        context.screen.warn_incomplete(
             "the settings that you passed were ignored, because a host is already running. This \
              command checked the running host with that host's own settings. To check instead \
              whether a host could start on this machine with your settings, add --here",
