@@ -71,3 +71,18 @@ fn a_recorded_refusal_of_other_data_does_not_reproduce_a_failure() {
     says(&desk.replay(&fix, "same-end")["notes"][0], "recorded error");
     says(&text(), "conditionally reproduced: task");
 }
+
+#[test]
+fn a_copy_of_the_failed_version_is_preferred_to_a_newer_build() {
+    let desk = Desk::with(&["traps"]);
+    let mut recording = desk.recording(&desk.fails("traps", "x"));
+    // No host in this folder has kept the version that failed.
+    let elsewhere = Desk::with(&[]);
+    recording["component"]["plugin"] = json!("rebuilt");
+    elsewhere.write("failure.json", recording.to_string());
+    for (file, name) in [("rebuilt.wasm", "echo"), ("failed.wasm", "traps")] {
+        elsewhere.write(file, std::fs::read(sample(name).component).unwrap());
+    }
+    let report = elsewhere.replay(&["failure.json"], "same-end");
+    assert_eq!(report["replayed"]["digest"], report["recorded"]["digest"]);
+}

@@ -93,6 +93,9 @@ pub enum AlteredInput {
     /// The replay did not wait when the handler asked for a message or a reply. The original run
     /// may have waited, so the timing may differ.
     SkippedWait,
+    /// The handler read a state key that it had set with a time to live shorter than its deadline.
+    /// The key may expire during the call on a host, but the store's clock is stopped in a replay.
+    StateExpiry,
     /// The handler made calls of this `kind`, but never received the error of the recorded call
     /// with this `number`. The call that failed may have received another call's result.
     MissedError { kind: &'static str, number: usize },
@@ -110,6 +113,11 @@ impl std::fmt::Display for AlteredInput {
                 "the replay may not reproduce a failure that depends on timing. Waiting times are \
                  not recorded, so the replay did not wait when the handler asked for a message or \
                  a reply",
+            ),
+            Self::StateExpiry => formatter.write_str(
+                "the handler read a state key that it had set with a time to live shorter than its \
+                 deadline. Keys do not expire during a replay, but this one may on a host, so test \
+                 the handler with \"oncue dev\"",
             ),
             Self::MissedError { kind, number } => write!(
                 formatter,

@@ -289,3 +289,22 @@ fn a_replay_that_puts_but_never_receives_the_recorded_refusal_reports_it() {
     let sizes = replayed(&recording, puts::<3>).largest_puts;
     assert_eq!(Vec::from_iter(sizes), [(name("out"), 4)]);
 }
+
+/// Sets a key that expires after `TTL` milliseconds, and reads it back if `READS` is set.
+fn expires<const TTL: u64, const READS: bool>(task: &TaskSession) -> CallEnd {
+    get(task);
+    block_on(task.state_set_expiring("", "lock", "held".into(), TTL)).expect("it is set");
+    if READS {
+        task.state_get("", "lock").expect("its own");
+    }
+    trapped()
+}
+
+#[test]
+fn a_replay_that_reads_a_key_that_could_have_expired_reports_it() {
+    let recording = recorded(&["a"], draws::<0>);
+    let altered = |handler| replayed(&recording, handler).altered_inputs;
+    assert_eq!(altered(expires::<50, true>), [AlteredInput::StateExpiry]);
+    assert_eq!(altered(expires::<50, false>), []);
+    assert_eq!(altered(expires::<86_400_000, true>), []);
+}

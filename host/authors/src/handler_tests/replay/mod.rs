@@ -38,6 +38,10 @@ mod sizes;
 /// The time limit for repeating a replay with different random seeds.
 const SEEDS_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The file in the current folder that may hold the version that failed. In a project's folder, the
+/// file named after the plugin is usually the fixed build.
+const FAILED_COPY: &str = "failed.wasm";
+
 /// The process attributes that only set resource limits. A replay that changes nothing else gives
 /// the handler the same random numbers as the recorded run.
 const LIMITS: [&str; 4] = ["deadline", "fuel", "memory", "table-elements"];
@@ -286,8 +290,7 @@ fn load_failed_version(
     on_host: &[PathBuf],
 ) -> Option<Bench> {
     let here = PathBuf::from(format!("{}.wasm", recorded.component.plugin));
-    // In a project's folder, the file named after the plugin is usually the fixed build.
-    let copy = PathBuf::from("failed.wasm");
+    let copy = PathBuf::from(FAILED_COPY);
     let mut files = on_host.iter().chain([&here, &copy]);
     let file = files.find(|file| has_digest(file, &recorded.component.digest))?;
     load_component(screen, recorded, file, None).ok()
@@ -417,7 +420,9 @@ fn load_component(
 fn find(name: &str, digest: &str, on_host: &[PathBuf]) -> Result<PathBuf, Failure> {
     let here = PathBuf::from(format!("{name}.wasm"));
     let files = || on_host.iter().chain([&here]).filter(|file| file.is_file());
-    let failed = files().find(|file| has_digest(file, digest));
+    // The copy may be left over from another failure, so it is used only if its digest matches.
+    let copy = PathBuf::from(FAILED_COPY);
+    let failed = files().chain([&copy]).find(|file| has_digest(file, digest));
     let file = failed.or_else(|| files().next());
     let project = || {
         Project::read(Path::new("."))

@@ -5,7 +5,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_manager::contract::recording::{Answer, Call, Recording};
-use oncue_manager::contract::replay::{ReplayEnd, Replayed};
+use oncue_manager::contract::replay::{AlteredInput, ReplayEnd, Replayed};
 use oncue_manager::contract::task::{TaskCost, TaskId};
 use oncue_runtime::plugin::SinglePlugin;
 use oncue_terminal::exit::Failure;
@@ -95,6 +95,12 @@ impl Report {
         if matches!(verdict, Verdict::Inconclusive | Verdict::OtherEnd) {
             notes.extend(altered.iter().map(ToString::to_string));
         }
+        // A change that relies on a key's expiry fails in a replay even if it works on a host.
+        let expiry = AlteredInput::StateExpiry;
+        let is_conditional = verdict == Verdict::SameEnd && is_changed && altered.contains(&expiry);
+        if is_conditional {
+            notes.insert(0, expiry.to_string());
+        }
         let puts = replayed.puts.into_iter().map(|(queue, body)| Put {
             queue,
             text: String::from_utf8_lossy(&body).into_owned(),
@@ -123,7 +129,7 @@ impl Report {
             puts: puts.collect(),
             unchecked: Vec::new(),
             notes,
-            is_conditional: false,
+            is_conditional,
             backtrace,
             cost: replayed.cost,
         }

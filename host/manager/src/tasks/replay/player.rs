@@ -61,6 +61,8 @@ pub(super) struct Player {
     /// Whether the handler asked to wait for a message or a reply. A replay skips such waits, so
     /// its timing may differ from the original run.
     pub(super) has_skipped_wait: bool,
+    /// Whether the handler read a value that it wrote and that could have expired by then.
+    pub(super) has_read_expiring: bool,
     /// The first get that asked to wait for a message and received a recorded empty result.
     pub(super) empty_wait: Option<Call>,
     /// The replay's in-memory copy of the handler's key-value state. It holds the entries that the
@@ -87,6 +89,7 @@ impl Player {
             kinds: CallKinds::default(),
             drawn: 0,
             has_skipped_wait: false,
+            has_read_expiring: false,
             empty_wait: None,
             clocks: Default::default(),
             state: BTreeMap::new(),
@@ -271,6 +274,9 @@ impl Player {
             self.recording.outcome == Outcome::PastDeadline || self.clocks.iter().any(is_shifted);
         if self.has_skipped_wait && time_matters {
             altered.push(AlteredInput::SkippedWait);
+        }
+        if self.has_read_expiring {
+            altered.push(AlteredInput::StateExpiry);
         }
         altered.extend(self.kinds.missed_error(&self.recording.calls, &self.used));
         altered

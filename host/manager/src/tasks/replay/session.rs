@@ -27,7 +27,7 @@ use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, RecordedMessage, Recording};
 use crate::contract::replay::{AbortRules, Arguments, ReplayEnd, Replayed, is_refusal_by_queue};
 use crate::contract::routing::Publish;
-use crate::contract::state_value::{Expiry, encode};
+use crate::contract::state_value::{Expiry, encode, has_expired};
 use crate::contract::task::{CallReport, Delivered, TaskCost};
 use crate::observe::masking::Secrets;
 use crate::queues::route::Route;
@@ -122,6 +122,12 @@ impl ReplaySession {
             Some(Answer::Pending) => pending().await,
             answer => Ok(answer),
         }
+    }
+
+    /// Returns whether the state value `stored` expires before the handler's deadline.
+    fn may_expire(&self, stored: &[u8]) -> bool {
+        let deadline = self.task.spec.attributes.deadline;
+        has_expired(stored, || self.task.shared.now().after(deadline))
     }
 
     /// Replaces the open unit of work with an empty one, and returns the old unit. A replay never
@@ -332,7 +338,7 @@ impl Mode for ReplaySession {
     }
 
     fn state_get(&self, bucket: &str, key: &str) -> Result<Option<Bytes>, PortError> {
-        self.task.read_state(bucket, key, |stored| {
+        let value = self.task.read_state(bucket, key, |stored| {
             self.task.unit.lock().reads.insert(stored.clone(), None);
             let call = Call::State {
                 key: key.to_owned(),
@@ -350,12 +356,21 @@ impl Mode for ReplaySession {
             let value = value.map(|value| encode(value.0, Expiry::Never));
             player.state.insert(stored, value.clone());
             Ok(value)
-        })
+        })?;
+        // A recorded value has no expiry, so only the handler's own writes can match.
+        if value.as_deref().is_some_and(|it| self.may_expire(it)) {
+            self.player.lock().has_read_expiring = true;
+        }
+        Ok(value)
     }
 
     fn state_keys(&self, bucket: &str, cursor: Option<&str>) -> Result<KeyPage, PortError> {
         let after = cursor.map(str::to_owned);
         let call = Call::StateKeys { after };
+        let unit = self.task.unit.lock();
+        let lists_expiring = unit.writes.values().flatten().any(|it| self.may_expire(it));
+        drop(unit);
+        self.player.lock().has_read_expiring |= lists_expiring;
         let arguments = Arguments::new(0, bucket);
         self.player.lock().note_arguments(&call, arguments);
         self.task
