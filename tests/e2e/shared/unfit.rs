@@ -83,3 +83,29 @@ fn a_host_that_cannot_write_its_tokens_is_unfit_and_serves_as_the_last_resort() 
     assert_eq!(ask(&b, &admin, "GET", "/v1/queues").status, 200);
     assert_eq!(b.get("/v1/queues").status, 401);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_host_that_cannot_read_the_plugin_list_is_unfit_until_the_list_is_rebuilt() {
+    let database = Database::start();
+    let (url, flags) = (database.url(), ["--store-lease", "5s"]);
+    let (_homes, [a]) = hosts::start(&url, &flags);
+    let set = |columns: &str| {
+        database.psql(&format!(
+            "UPDATE oncue.documents SET {columns} WHERE name = 'plugins'"
+        ));
+    };
+    // The owner does not notice damage that changes neither the revision nor the length.
+    let garble = "body = overlay(body placing 'x' from 1)";
+    until("the owner's list", || {
+        let sql = "SELECT length(body) > 0 FROM oncue.documents WHERE name = 'plugins'";
+        database.psql(sql) == "t"
+    });
+    set(garble);
+    let home = Dirs::new();
+    let _b = join(&home, &url, "b", &flags);
+    expect_unfit(hosts_of(&a), "b", "list of plugins");
+
+    set("revision = DEFAULT, body = ''");
+    wait_for_followers(&a, 1);
+}

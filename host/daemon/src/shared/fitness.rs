@@ -1,8 +1,9 @@
 //! Finds out whether this host would serve properly as the owner.
 //!
 //! A host is unfit if most others cannot reach it, if it lacks a secret or a plugin file that
-//! another host has, or if it cannot write its tokens. A secret or file that all hosts lack makes
-//! none of them unfit, because no handover would help.
+//! another host has, or if it cannot write its tokens. A follower is also unfit if it cannot
+//! synchronise the plugins that another host can. A secret or file that all hosts lack makes none
+//! of them unfit, because no handover would help.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -34,6 +35,13 @@ pub(super) const TOKENS_FILE: &str = "tokens-file";
 /// host lacks and cannot download from the database, separated by spaces.
 pub(super) const LOST_FILES: &str = "plugin-files-lost";
 
+/// The host status key for the error that keeps a host from synchronising its plugin files.
+pub(super) const SYNC_FAILURE: &str = "plugin-sync-failure";
+
+/// How long a follower may fail to synchronise its plugin files before it counts as unfit, as a
+/// multiple of the store's lease duration.
+const UNSYNCED_LEASES: u32 = 2;
+
 /// The maximum number of secret names that hosts compare. This limits the size of the status that
 /// each host publishes.
 const MAX_SECRETS: usize = 256;
@@ -60,6 +68,7 @@ pub(super) struct Fitness {
     /// over.
     needed: String,
     unreached_since: Option<Instant>,
+    unsynced_since: Option<Instant>,
 }
 
 impl Fitness {
@@ -69,6 +78,7 @@ impl Fitness {
             secrets: Secrets::new(config.optional("secrets-dir").map(PathBuf::from)),
             needed: String::new(),
             unreached_since: None,
+            unsynced_since: None,
         }
     }
 
@@ -147,7 +157,23 @@ impl Fitness {
         let mut own = self.member.report();
         let tokens = own.notes.remove(TOKENS_FILE);
         let file = missing_file(&own, &others);
-        unreached.or(secret).or(tokens).or(file)
+        let is_owner = roster.state.lease.nonce == self.member.nonce();
+        // The owner keeps its loaded plugins, so this failure is no reason for a handover.
+        let failure = own.notes.remove(SYNC_FAILURE).filter(|_| !is_owner);
+        let unsynced = self.unsynced(failure, &others);
+        unreached.or(secret).or(tokens).or(file).or(unsynced)
+    }
+
+    fn unsynced(&mut self, failure: Option<String>, others: &[&HostReport]) -> Option<String> {
+        let problem = format!("{UNSHARED}plugins");
+        let is_synced_elsewhere = others.iter().any(|it| !it.notes.contains_key(&problem));
+        let Some(why) = failure.filter(|_| is_synced_elsewhere) else {
+            self.unsynced_since = None;
+            return None;
+        };
+        let since = self.unsynced_since.get_or_insert_with(Instant::now);
+        (since.elapsed() >= self.member.lease() * UNSYNCED_LEASES)
+            .then(|| format!("this host cannot synchronise the shared plugins: {why}"))
     }
 
     fn unreached(&mut self, others: &[&HostReport]) -> Option<String> {

@@ -10,7 +10,7 @@ use oncue_runtime::plugin::{FileStore, NewListing};
 use oncue_store::cluster::Member;
 
 use super::versions::VersionTracker;
-use crate::shared::fitness::{LOST_FILES, lost_files};
+use crate::shared::fitness::{LOST_FILES, SYNC_FAILURE, lost_files};
 
 const NAME: &str = "plugins";
 
@@ -84,6 +84,10 @@ impl FileStore for InDatabase {
 
     fn report(&mut self, trouble: Option<String>) {
         self.member.note(&format!("{UNSHARED}{NAME}"), trouble);
+    }
+
+    fn report_failure(&mut self, error: Option<String>) {
+        self.member.note(SYNC_FAILURE, error);
     }
 
     fn report_lost(&mut self, digests: &[&str]) {

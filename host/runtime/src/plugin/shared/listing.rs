@@ -49,6 +49,10 @@ pub trait FileStore: Send {
     /// Publishes this host's synchronisation problem to the other hosts. `None` clears it.
     fn report(&mut self, trouble: Option<String>);
 
+    /// Publishes the error that ended the latest synchronisation. `None` clears it. A host cannot
+    /// load plugins as the owner until a synchronisation succeeds.
+    fn report_failure(&mut self, error: Option<String>);
+
     /// Publishes the digests of the files that this host lacks and cannot download, so that other
     /// hosts upload them again.
     fn report_lost(&mut self, digests: &[&str]);

@@ -107,6 +107,7 @@ impl Synchronizer {
                 .difference(&logged)
                 .for_each(|text| warn!("{text}"));
             self.store.report(problems.first().cloned());
+            self.store.report_failure(error.map(ToString::to_string));
             let digests: Vec<_> = self.lost.iter().map(Digest::as_str).collect();
             self.store.report_lost(&digests);
             logged = problems;

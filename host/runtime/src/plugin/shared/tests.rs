@@ -65,6 +65,8 @@ impl FileStore for Memory {
 
     fn report(&mut self, _trouble: Option<String>) {}
 
+    fn report_failure(&mut self, _error: Option<String>) {}
+
     fn report_lost(&mut self, digests: &[&str]) {
         self.0.lock().lost = digests.iter().copied().map(str::to_owned).collect();
     }
