@@ -286,6 +286,12 @@ impl DeadLetter {
         }
     }
 
+    /// Returns the queue of the latest failure, followed by that of the first failure if it
+    /// differs.
+    pub fn origins(&self) -> impl Iterator<Item = &QueueName> {
+        std::iter::once(&self.queue).chain(self.first.as_deref().map(|first| &first.queue))
+    }
+
     /// Returns the dead-letter record that the message keeps after a redrive, or `None` if it stops
     /// being a dead letter.
     ///

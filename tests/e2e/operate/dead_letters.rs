@@ -359,3 +359,15 @@ fn a_discard_warns_of_dead_letters_in_doubt_before_it_asks() {
         assert_eq!((code, has_warned), (2, warns), "{line}: {talk}");
     }
 }
+
+#[test]
+fn the_summary_of_a_redrive_counts_every_skipped_dead_letter() {
+    let (_home, host) = with_queues();
+    let resent = dead_letter(&host, "q", "no", b"x");
+    dead_letter(&host, "r", "no", b"y");
+    done(&host, &["message", "resend", "oncue.dead-letter", &resent]);
+    done(&host, &["queue", "delete", "r"]);
+    let (code, _, talk) = oncue(&host, &["redrive", "--all"]);
+    assert_eq!(code, 4, "{talk}");
+    assert!(talk.contains("0 messages redriven, 2 skipped"), "{talk}");
+}

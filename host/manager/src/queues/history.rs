@@ -40,7 +40,9 @@ impl ManagerState {
             ..
         } = disposition
         {
-            self.failing.new_dead_letters.add(to, &record.queue);
+            for origin in record.origins() {
+                self.failing.new_dead_letters.add(to, origin);
+            }
         }
         let (removal, task, skew) = match by {
             Settler::Task(task, skew) => (EventKind::Handled, Some(task), skew),

@@ -206,7 +206,11 @@ impl Holder {
             scan.messages += 1;
             bytes += message.header.size.clamp(least, most);
             match &message.dead_letter {
-                Some(record) => add(&mut scan.found, &record.queue, 1),
+                Some(record) => {
+                    for origin in record.origins() {
+                        add(&mut scan.found, origin, 1);
+                    }
+                }
                 None => scan.has_ordinary = true,
             }
         }

@@ -65,7 +65,8 @@ impl Auditor {
             self.reach("stall covered by an alarm");
         }
         let mut messages = self.oracle.messages.values();
-        let has_dead_letters = messages.any(|it| it.is_dead_letter && it.came_from == queue);
+        let has_dead_letters = messages
+            .any(|it| (it.is_dead_letter && it.came_from == queue) || it.first_from == Some(queue));
         [
             (is_pending && others.is_empty()).then_some(Gap::SilentStall),
             match (has_dead_letters, of_dead_letters.is_empty()) {

@@ -24,6 +24,8 @@ pub(crate) struct Entry {
     pub(crate) standing: Standing,
     /// Where a redrive puts it.
     pub(crate) came_from: Queue,
+    /// The queue where it first failed, if it has failed again on a backout queue.
+    pub(crate) first_from: Option<Queue>,
     pub(crate) is_dead_letter: bool,
     /// It expired as a dead letter.
     pub(crate) is_outlived: bool,
@@ -41,6 +43,7 @@ impl Entry {
                 ..Standing::fresh(queue)
             },
             came_from: letter.queue,
+            first_from: None,
             is_dead_letter: queue != letter.queue,
             is_outlived: false,
             letter,
@@ -100,6 +103,10 @@ impl Oracle {
                 let has_expired = effects.outlived.contains(sequence);
                 // An expired dead letter keeps its record when it moves.
                 if standing.queue != entry.standing.queue && !has_expired {
+                    if entry.is_dead_letter && standing.queue == DEAD_LETTERS {
+                        entry.first_from = entry.first_from.or(Some(entry.came_from));
+                    }
+                    entry.first_from.take_if(|first| *first == standing.queue);
                     entry.came_from = entry.standing.queue;
                     entry.is_dead_letter = entry.came_from != DEAD_LETTERS;
                 }

@@ -29,6 +29,10 @@ pub(super) fn find(
     holders.extend(decode::<DeadLettersView>(&summary)?.backout_queues);
     // An older host has no such list, and a token with grants may not read it.
     if summary.get("backout-queues").is_some() {
+        let has_dead_letters = holders.len() > 1 || !items(&summary["groups"]).is_empty();
+        if let Some(from) = from.filter(|_| has_dead_letters) {
+            warn_of_second_failures(context, from);
+        }
         return Ok(holders);
     }
     context.screen.warn_incomplete(
@@ -47,6 +51,25 @@ pub(super) fn find(
     let exists = |name: &String| !dangling::is_missing(context, &["queues", name.as_str()]);
     holders.extend(found.into_iter().filter(exists));
     Ok(holders)
+}
+
+/// Warns if messages have failed on the backout queue of `from`. `--from` matches only the latest
+/// failure, because a redrive undoes only that failure.
+fn warn_of_second_failures(context: &Context, from: &QueueName) {
+    let view = |name: &str| {
+        let answer = context.client.ask(Request::get(&["queues", name]));
+        answer.unwrap_or_default()
+    };
+    let source = view(from.as_str());
+    let Some(backout) = backout_queue(&source).filter(|it| *it != from.as_str()) else {
+        return;
+    };
+    if at(&view(backout), "failures.dead-letters").as_u64() > Some(0) {
+        context.screen.warn_incomplete(&format!(
+            "--from {from} omits any dead letter that failed again on the backout queue \
+             \"{backout}\"; select the messages that failed there with --from {backout}"
+        ));
+    }
 }
 
 /// Returns the name of the backout queue, which receives the failed messages of the queue in

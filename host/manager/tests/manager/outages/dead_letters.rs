@@ -237,3 +237,21 @@ fn infrequent_failures_between_successes_raise_no_alarm() {
         pass(&mut rig, 2, &mut |_| {});
     }
 }
+
+#[test]
+fn a_dead_letter_that_fails_again_keeps_the_alarm_of_its_first_queue() {
+    let mut rig = Rig::new();
+    rig.plugin("q", &[], &[("q", &[])]);
+    rig.plugin("source", &[], &[("source", &[("backout-queue", "q")])]);
+    rig.put("source", "m");
+    for _ in 0..2 {
+        rig.run(|_| reject());
+        pass(&mut rig, 1, &mut |_| {});
+    }
+    assert_eq!(rig.depth(DEAD), 1);
+    pass(&mut rig, STEPS, &mut |_| {});
+    assert_eq!(rig.queue("source").alarms, ["queue-dead-letters"]);
+    redrive(&mut rig, DEAD, "q");
+    pass(&mut rig, 2, &mut |rig| drop(rig.run_all()));
+    assert_eq!(active(&rig, "queue-dead-letters"), 0);
+}
