@@ -27,6 +27,10 @@ const MAX_RETURNED_GROUPS: usize = 1024;
 /// every failure.
 const DEVIATIONS: f64 = 3.0;
 
+/// How many messages the new plugin version's share must amount to before a rollout counts as
+/// stalled. The chance that ungrouped messages give it none of these is about one in 500 million.
+const STALLED_AFTER_MESSAGES: u64 = 20;
+
 /// The settings for gradually rolling out a new plugin version, taken from a process's `rollout.*`
 /// attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -234,6 +238,17 @@ impl Tally {
             }
             Some(_) => return Verdict::Promote,
         })
+    }
+
+    /// Returns whether the new plugin version has had no message for `rollout.time`, although the
+    /// current version has had many. This happens if the share selects none of the message groups.
+    #[must_use]
+    pub fn is_stalled(&self, policy: &Policy) -> bool {
+        let expected = self.current.handled.saturating_mul(u64::from(policy.share)) / 100;
+        self.next.count() == 0
+            && expected >= STALLED_AFTER_MESSAGES
+            && policy.messages > 0
+            && policy.time.is_some_and(|time| self.time >= time)
     }
 
     /// Returns whether the new plugin version fails significantly more often than the old one,

@@ -67,7 +67,8 @@ alarms! {
     QueueDeadLetters = "queue-dead-letters",
         "see why the messages failed (oncue dlq list --from {name}), then redrive or discard \
          them. For those with the reason in-doubt, follow the steps in their detail, because a \
-         redrive can repeat work and a discard can lose it";
+         redrive can repeat work and a discard can lose it. If a message failed again on a \
+         backout queue, give that queue's name to --from";
     /// Every recent attempt to process a message from the queue has failed.
     QueueFailing = "queue-failing",
         "see the errors (oncue browse {name}) and fix their cause; to retry at once, run oncue \
@@ -80,7 +81,8 @@ alarms! {
     /// Alarm notifications cannot be put to a queue that is configured to receive them.
     AlarmsUndelivered = "alarms-undelivered",
         "check the queue that receives alarms (oncue queue show {name}), then enable puts on it, \
-         drain it, or raise its max-message-length";
+         drain it, or raise its max-message-length. If its home is another queue manager, define a \
+         channel to that manager";
     /// A scheduled put was refused.
     ScheduleRefused = "schedule-refused",
         "enable puts on the queue, or drain the queue; the host retries the refused put until the \
@@ -290,6 +292,11 @@ alarms! {
         "to find out why the host keeps stopping, read its log and its supervisor's log, and check \
          for out-of-memory kills and failed health checks. Look for stalled queues with oncue \
          queue list. This alarm clears when the host has run for six minutes";
+    /// A rollout cannot finish, because the plugin's new version gets none of the messages.
+    RolloutStalled = "rollout-stalled",
+        "all messages of a group go to the same version, so a small share may select none of a few \
+         groups. Raise the process's rollout.share attribute, or end the rollout with oncue plugin \
+         promote {name} or oncue plugin rollback {name}";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -360,6 +367,7 @@ impl Alarm {
             | Self::MessagesDropped
             | Self::ScheduleStopped
             | Self::RestartLoop
+            | Self::RolloutStalled
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

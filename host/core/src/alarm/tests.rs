@@ -133,6 +133,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "messages-dropped",
             "schedule-stopped",
             "restart-loop",
+            "rollout-stalled",
         ]
     );
     for alarm in Alarm::ALL {

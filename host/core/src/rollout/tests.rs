@@ -119,3 +119,25 @@ fn a_rollback_reports_the_other_calls_of_the_current_version() {
         assert!(reason.contains(wanted), "{reason}");
     }
 }
+
+#[test]
+fn only_a_busy_automatic_rollout_without_messages_for_the_next_version_is_stalled() {
+    let is_stalled = |current, next, share, time| {
+        let mut tally = Tally {
+            time: 1000,
+            ..Tally::default()
+        };
+        (tally.current.handled, tally.next.handled) = (current, next);
+        tally.is_stalled(&Policy {
+            share,
+            time,
+            ..Policy::default()
+        })
+    };
+    assert!(is_stalled(200, 0, 10, Some(1000)));
+    assert!(!is_stalled(199, 0, 10, Some(1000)));
+    assert!(!is_stalled(200, 1, 10, Some(1000)));
+    assert!(!is_stalled(200, 0, 0, Some(1000)));
+    assert!(!is_stalled(200, 0, 10, Some(1001)));
+    assert!(!is_stalled(200, 0, 10, None));
+}

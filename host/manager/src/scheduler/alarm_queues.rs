@@ -64,6 +64,8 @@ pub(crate) struct Receiver {
     /// The time at which delivery of alarm notifications to this queue stalled. A successful put
     /// resets it.
     blocked_since: Option<Timestamp>,
+    /// The time since which no channel has led to the queue's home on another queue manager.
+    unroutable_since: Option<Timestamp>,
     /// Whether an alarm (`alarms-undelivered`) is reporting that notifications cannot be put on
     /// this queue.
     pub(super) is_reported: bool,
@@ -104,6 +106,7 @@ impl AlarmQueues {
             under_way: None,
             not_before: now,
             blocked_since: None,
+            unroutable_since: None,
             is_reported: false,
         };
         self.by_name.insert(name, receiver);
@@ -182,7 +185,7 @@ fn could_cause(catalog: &Catalog, receiver: &QueueName, alarm: &AlarmView) -> bo
 }
 
 impl Receiver {
-    pub(super) fn check(&mut self, now: Timestamp) -> Option<Change> {
+    pub(super) fn check(&mut self, shared: &ManagerState, now: Timestamp) -> Option<Change> {
         if self.outbox.waiting() > 0 || self.under_way.is_some() {
             self.blocked_since.get_or_insert(now);
         }
@@ -194,8 +197,27 @@ impl Receiver {
                  failing for {lasted}"
             )
         });
+        let text = self.check_route(shared, now).or(text);
         let was = std::mem::replace(&mut self.is_reported, text.is_some());
         Change::between(Alarm::AlarmsUndelivered, was, text)
+    }
+
+    /// Returns the alarm text if no channel has led to the queue's home for [`DELIVERY_GRACE`].
+    fn check_route(&mut self, shared: &ManagerState, now: Timestamp) -> Option<String> {
+        // The local puts succeed in this case, but the messages are never forwarded.
+        let queue = &self.queue.name;
+        let home = shared.home_elsewhere(queue);
+        if home.is_none_or(|home| shared.route(&queue.at(&home)).is_ok()) {
+            self.unroutable_since = None;
+            return None;
+        }
+        let since = *self.unroutable_since.get_or_insert(now);
+        (now.since(since) >= DELIVERY_GRACE).then(|| {
+            format!(
+                "queue \"{queue}\" is an alarm queue, but no channel leads to the queue manager \
+                 that stores it, so alarm messages cannot be delivered"
+            )
+        })
     }
 
     fn submit(&mut self, shared: &ManagerState, now: Timestamp) {

@@ -256,9 +256,10 @@ fn parse_stored_name(stored: &str) -> Option<(Subject, Alarm)> {
     let alarm = *Alarm::ALL.iter().find(|known| known.as_str() == alarm)?;
     let subject = match alarm {
         _ if name.is_empty() => Subject::Host,
-        Alarm::Quarantined | Alarm::UnguardedToolchain | Alarm::BindingMissing => {
-            Subject::Plugin(name.parse().ok()?)
-        }
+        Alarm::Quarantined
+        | Alarm::UnguardedToolchain
+        | Alarm::BindingMissing
+        | Alarm::RolloutStalled => Subject::Plugin(name.parse().ok()?),
         Alarm::CircuitOpen => Subject::Target(name.parse().ok()?),
         _ => Subject::Queue(name.parse().ok()?),
     };

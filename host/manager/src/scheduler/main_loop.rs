@@ -157,7 +157,7 @@ impl Manager {
         self.retention.prune(cx, now);
         self.expired_state.sweep(cx, now);
         self.stale_marks.sweep(cx, now);
-        cx.catalog.rollouts.judge(cx.ran);
+        super::rollouts::check_rollouts(cx, now);
         self.suspects.limit_turn(&self.shared, now);
         check_clock_alarm(cx, now);
         check_damage_alarm(cx, now);

@@ -2,16 +2,19 @@
 //! plugins directory announces, evaluates them periodically and reports the results. The plugins
 //! directory saves the counters and promotes or withdraws the new version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use oncue_core::alarm::Alarm;
 use oncue_core::names::{PluginName, ProcessName};
 use oncue_core::process_table::ProcessTable;
 use oncue_core::rollout::Verdict;
-use oncue_core::time::Millis;
+use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use super::alarms::Subject;
+use super::context::Context;
 use crate::contract::plugin::{PluginCommand, PluginState, PluginUpdate, PluginView};
 use crate::contract::rollout::{NextVersion, RolloutReport, RolloutView, VersionView};
 use crate::contract::task::ComponentVersion;
@@ -26,6 +29,29 @@ const REPORT_PERIOD: Millis = 10_000;
 pub(crate) struct Rollouts {
     all: BTreeMap<PluginName, Entry>,
     directory: mpsc::Sender<PluginCommand>,
+    /// The plugins whose `rollout-stalled` alarm is raised, even if the rollout has just ended.
+    stalled: BTreeSet<PluginName>,
+}
+
+/// Evaluates every rollout, and raises or clears `rollout-stalled`. Called periodically.
+pub(super) fn check_rollouts(cx: &mut Context, now: Timestamp) {
+    let rollouts = &mut cx.catalog.rollouts;
+    rollouts.judge(cx.ran);
+    let stalled: BTreeSet<PluginName> = (rollouts.all.iter())
+        .filter(|(_, entry)| entry.is_stalled())
+        .map(|(plugin, _)| plugin.clone())
+        .collect();
+    let before = std::mem::replace(&mut rollouts.stalled, stalled.clone());
+    for plugin in before.symmetric_difference(&stalled) {
+        let detail = stalled.contains(plugin).then(|| {
+            format!(
+                "the rollout of plugin \"{plugin}\" is stalled, because the current version has \
+                 received all messages and the new version none"
+            )
+        });
+        let subject = Subject::Plugin(plugin.clone());
+        cx.set_alarm(subject, Alarm::RolloutStalled, detail, now);
+    }
 }
 
 struct Entry {
@@ -64,6 +90,11 @@ impl Entry {
         }
     }
 
+    fn is_stalled(&self) -> bool {
+        let status = self.rollout.status.lock();
+        status.tally.is_stalled(&status.policy)
+    }
+
     fn view(&self) -> RolloutView {
         let mut status = self.rollout.status.lock();
         let waits_for = match (&self.obstacle, status.judge()) {
@@ -97,6 +128,7 @@ impl Rollouts {
         Self {
             all: BTreeMap::new(),
             directory,
+            stalled: BTreeSet::new(),
         }
     }
 
@@ -130,7 +162,7 @@ impl Rollouts {
     ///
     /// The decision and the statistics are sent to the plugin loader periodically, and after a
     /// significant change. A decision is repeated until the loader has carried it out.
-    pub(crate) fn judge(&mut self, ran: Millis) {
+    fn judge(&mut self, ran: Millis) {
         for (plugin, entry) in &mut self.all {
             let mut status = entry.rollout.status.lock();
             let passed = ran.saturating_sub(std::mem::replace(&mut entry.judged, ran));

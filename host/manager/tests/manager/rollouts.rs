@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::definition::Style;
+use oncue_core::message::{MessageId, Sequence};
 use oncue_core::outcome::{CallEnd, Failure};
-use oncue_core::rollout::{Side, Tally};
+use oncue_core::rollout::{Side, Tally, Ticket};
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::plugin::PluginState;
 use oncue_manager::contract::port::PutOptions;
@@ -210,4 +211,25 @@ fn the_time_of_a_rollout_stands_still_while_it_has_no_share() {
     rig.advance(2000);
     assert_eq!(view(&mut rig).time, 2000);
     assert_eq!(run(&mut rig, &["a"], |_, _| CallEnd::Ok), ["Current a"]);
+}
+
+#[test]
+fn a_rollout_whose_share_selects_no_group_raises_an_alarm() {
+    let mut rig = Rig::new();
+    roll_out(&mut rig, &[("rollout.share", "50"), ("rollout.time", "1s")]);
+    let id = MessageId {
+        origin: 1,
+        sequence: Sequence(1),
+    };
+    let side = |group: &str| Tally::default().side(50, Ticket::new("p-2", Some(group), id));
+    let mut groups = (0..100).map(|n| n.to_string());
+    let group = groups.find(|it| side(it) == Side::Current).unwrap();
+    let body = format!("{group}/");
+    run(&mut rig, &[body.as_str(); 40], |_, _| CallEnd::Ok);
+    rig.advance(2000);
+    assert_eq!(rig.queue("in").alarms, ["rollout-stalled"]);
+    rig.process("p", &[("rollout.share", "100")]);
+    run(&mut rig, &[body.as_str()], |_, _| CallEnd::Ok);
+    rig.advance(2000);
+    assert!(rig.alarm("rollout-stalled").is_none());
 }

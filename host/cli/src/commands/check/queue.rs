@@ -66,7 +66,10 @@ pub(super) fn check(context: &Context, args: &CheckQueueArgs) -> Verdict {
 
 fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
     let (name, depth, reason) = (&view.name, view.depth, view.reason_text.as_deref());
-    if view.reason.as_deref() == Some("home-elsewhere") {
+    // The queue's home cannot report that this manager's alarm messages do not reach it.
+    let undelivered = Alarm::AlarmsUndelivered.as_str();
+    let has_local_fault = view.alarms.iter().any(|alarm| alarm == undelivered);
+    if view.reason.as_deref() == Some("home-elsewhere") && !has_local_fault {
         let why = reason.unwrap_or_default();
         return Verdict {
             state: CheckState::Unknown,
@@ -251,6 +254,16 @@ mod tests {
         let verdict = judge(&sample(view), &args([None; 4]));
         assert_eq!(verdict.state, CheckState::Critical);
         assert_eq!(verdict.text, "queue q: 0 messages, held: restored");
+    }
+
+    #[test]
+    fn an_alarm_queue_that_cannot_reach_its_home_is_a_warning() {
+        let state = |alarms: &[&str]| {
+            let view = json!({ "name": "q", "reason": "home-elsewhere", "alarms": alarms });
+            judge(&sample(view), &args([None; 4])).state
+        };
+        assert_eq!(state(&[]), CheckState::Unknown);
+        assert_eq!(state(&["alarms-undelivered"]), CheckState::Warning);
     }
 
     #[test]

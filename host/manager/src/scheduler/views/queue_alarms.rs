@@ -17,10 +17,11 @@ const STORE_ALARMS: [Alarm; 7] = [
     Alarm::RestartLoop,
 ];
 
-const PLUGIN_ALARMS: [Alarm; 3] = [
+const PLUGIN_ALARMS: [Alarm; 4] = [
     Alarm::Quarantined,
     Alarm::UnguardedToolchain,
     Alarm::BindingMissing,
+    Alarm::RolloutStalled,
 ];
 
 /// The host's alarms whose description names the affected databases or queues.

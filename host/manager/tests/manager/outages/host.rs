@@ -95,3 +95,16 @@ fn a_queue_lists_the_alarms_of_its_store() {
     rig.settle();
     assert_eq!(rig.queue("q").alarms, ["store-stopped", "store-damaged"]);
 }
+
+#[test]
+fn an_alarm_queue_whose_home_has_no_channel_shows_in_check_and_in_the_metrics() {
+    let mut rig = Rig::new();
+    rig.define("mail", &[RECEIVES, &[("home", "berlin")]].concat());
+    pass(&mut rig, 2, &mut |_| {});
+    assert_eq!(active(&rig, "alarms-undelivered"), 0);
+    pass(&mut rig, STEPS, &mut |_| {});
+    assert_eq!(rig.queue("mail").alarms, ["alarms-undelivered"]);
+    crate::channels::define(&mut rig, "berlin", &[("url", "https://peer.example")]).unwrap();
+    pass(&mut rig, 2, &mut |_| {});
+    assert_eq!(active(&rig, "alarms-undelivered"), 0);
+}
