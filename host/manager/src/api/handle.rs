@@ -354,3 +354,12 @@ resources! {
     /// Lists and counts alarms.
     alarms: Alarms,
 }
+
+/// Returns the error for a get or a subscription on a queue that has `get=disabled`.
+pub(super) fn get_disabled(queue: &QueueName) -> ApiError {
+    let text = format!(
+        "get is disabled for queue \"{queue}\"; enable it by setting the queue's attribute \
+         get=enabled"
+    );
+    ApiError::new(Code::GetDisabled, text)
+}

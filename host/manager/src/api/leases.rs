@@ -171,7 +171,7 @@ impl<'a> Leases<'a> {
 
     fn try_take(
         self,
-        queue_state: &QueueState,
+        queue_state: &Arc<QueueState>,
         request: &GetRequest,
         max_bytes: u64,
     ) -> Result<Option<(ClaimedMessages<'a>, Vec<Message>)>, ApiError> {
@@ -182,12 +182,11 @@ impl<'a> Leases<'a> {
             self.shared.check_no_move(&queue_state.name)?;
             self.shared.check_confirmed(&queue_state.name)?;
         } else {
-            let text = format!(
-                "get is disabled for queue \"{queue}\"; enable it by setting the queue's attribute \
-                 get=enabled",
-                queue = queue_state.name
-            );
-            return Err(ApiError::new(Code::GetDisabled, text));
+            if request.id.is_none() && request.correlation_id.is_none() {
+                // A refused consumer still shows that the messages are not meant to wait.
+                self.shared.note_poll(queue_state);
+            }
+            return Err(super::handle::get_disabled(&queue_state.name));
         }
         if let (Some(id), Some(_)) = (request.id, &request.correlation_id) {
             let found = self.shared.store.find(&queue_state.name, id)?;

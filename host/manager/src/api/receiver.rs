@@ -97,11 +97,9 @@ impl Receiver {
         }
         let queue_state = self.handle.queue_state(queue)?;
         if !queue_state.attributes.load().get {
-            let text = format!(
-                "get is disabled for queue \"{queue}\"; enable it by setting the \
-                 queue's attribute get=enabled"
-            );
-            return Err(ApiError::new(Code::GetDisabled, text));
+            // A refused consumer still shows that the messages are not meant to wait.
+            shared.note_poll(&queue_state);
+            return Err(super::handle::get_disabled(queue));
         }
         shared.queue_used(&queue_state);
         let subscribers = shared.consumers.of(&queue_state);

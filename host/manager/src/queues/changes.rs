@@ -47,8 +47,8 @@ impl ManagerState {
         queue_state.wakeups().mark(true, &ToLoop(self, queue_state));
     }
 
-    /// Records a get without a filter, so that the alarms expect the queue to be consumed. Only the
-    /// first call for a queue notifies the scheduler.
+    /// Records a get without a filter, or a subscription that `get=disabled` refused, so that the
+    /// alarms expect the queue to be consumed. Only the first call notifies the scheduler.
     #[inline]
     pub(crate) fn note_poll(&self, queue_state: &Arc<QueueState>) {
         if !queue_state.was_polled() {

@@ -2,7 +2,7 @@
 
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::GetRequest;
-use oncue_manager::contract::consumer::Ending;
+use oncue_manager::contract::consumer::{Ending, Subscribe};
 use oncue_manager::contract::status::Leased;
 
 use super::{STEP, STEPS, check_outage, pass};
@@ -117,6 +117,30 @@ fn an_empty_get_counts_as_a_consumer_unless_it_has_a_filter() {
         rig.put("q", "m");
         pass(&mut rig, 2 * STEPS, &mut |_| {});
         assert_eq!(rig.alarm("no-progress").is_some(), is_consumer);
+    }
+}
+
+#[test]
+fn a_consumer_that_is_refused_because_get_is_disabled_raises_an_alarm() {
+    for client in ["get", "basic.get", "subscription", "filtered get"] {
+        let mut rig = Rig::new();
+        rig.define("q", &[("trigger", "none"), ("get", "disabled")]);
+        rig.put("q", "m");
+        let is_consumer = client != "filtered get";
+        let request = GetRequest {
+            wait: 0,
+            correlation_id: (!is_consumer).then(|| "reply".to_owned()),
+            ..outside_get("q")
+        };
+        let (handle, mut receiver) = (rig.handle.clone(), open(&mut rig));
+        let is_refused = match client {
+            "basic.get" => receiver.get(&name("q"), true).is_err(),
+            "subscription" => receiver.subscribe(Subscribe::new(name("q"), 0)).is_err(),
+            _ => rig.ask(handle.leases().get(request)).is_err(),
+        };
+        assert!(is_refused, "{client}");
+        pass(&mut rig, 2 * STEPS, &mut |_| {});
+        assert_eq!(rig.alarm("no-progress").is_some(), is_consumer, "{client}");
     }
 }
 
