@@ -9,14 +9,14 @@ use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{Body, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit, Wait};
-use oncue_store::{Browse, Browsed, Commit, CommitError, MessageState, Page};
+use oncue_store::{Browse, Browsed, CommitError, MessageState, Page};
 
 use super::handle::{Handle, Messages, stopping};
+use super::put_counts::{PendingPuts, QueueStates};
 use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::observe::traces::{Sending, Span, What};
-use crate::queues::declared::Reservations;
 use crate::queues::pending::settlement;
 use crate::queues::route::Route;
 use crate::queues::{Phase, QueueState, Settler};
@@ -353,98 +353,6 @@ impl Messages<'_> {
             .remember(queue, &message, &disposition, Settler::Operator);
         self.shared.settled(queue, [sequence]);
         Ok(())
-    }
-}
-
-/// The destination queues of a request's puts, one per put. A request with a single put needs no
-/// allocation.
-#[derive(Default)]
-struct QueueStates {
-    first: Option<Arc<QueueState>>,
-    more: Vec<Arc<QueueState>>,
-    /// The room that the request has reserved on AMQP-declared queues with a length limit. `None`
-    /// if no destination queue was declared by an AMQP client.
-    reservations: Option<Reservations>,
-}
-
-impl QueueStates {
-    fn push(&mut self, queue_state: Arc<QueueState>) {
-        match &self.first {
-            None => self.first = Some(queue_state),
-            Some(_) => self.more.push(queue_state),
-        }
-    }
-
-    fn each(&self, mut look: impl FnMut(&QueueState)) {
-        for queue_state in self.first.iter().chain(&self.more) {
-            look(queue_state);
-        }
-    }
-
-    /// Increments the put counter of each destination queue, skipping puts that were duplicates.
-    fn count_puts(&self, answers: &[PutAnswer]) {
-        for (queue_state, answer) in self.first.iter().chain(&self.more).zip(answers) {
-            if !answer.repeated {
-                queue_state.count_puts(1);
-            }
-        }
-    }
-}
-
-/// A drop guard that updates the queues' put counters even if the request is cancelled during its
-/// commit.
-///
-/// On drop, it hands the commit to a background task. The queue space reserved for the puts stays
-/// reserved until the commit completes.
-struct PendingPuts<'a> {
-    handle: &'a Handle,
-    queue_states: &'a mut QueueStates,
-    commit: Option<Commit>,
-}
-
-impl<'a> PendingPuts<'a> {
-    fn new(handle: &'a Handle, queue_states: &'a mut QueueStates) -> Self {
-        Self {
-            handle,
-            queue_states,
-            commit: None,
-        }
-    }
-
-    /// Disables the cleanup that this guard runs on drop. Call it once the commit's result has been
-    /// received.
-    #[inline]
-    fn disarm(mut self) {
-        self.commit = None;
-    }
-
-    #[cold]
-    fn count_later(&mut self, commit: Commit) {
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
-            return;
-        };
-        let (handle, queue_states) = (self.handle.clone(), std::mem::take(self.queue_states));
-        runtime.spawn(async move {
-            match commit.await {
-                Ok(receipt) => {
-                    queue_states.count_puts(&receipt.puts);
-                    let repeated = receipt.puts.iter().filter(|it| it.repeated).count() as u64;
-                    let counts = &handle.shared.metrics.applications;
-                    counts.put.add(receipt.puts.len() as u64 - repeated);
-                    counts.repeated.add(repeated);
-                }
-                Err(error) => handle.shared.note_refusal(&error),
-            }
-        });
-    }
-}
-
-impl Drop for PendingPuts<'_> {
-    #[inline]
-    fn drop(&mut self) {
-        if let Some(commit) = self.commit.take() {
-            self.count_later(commit);
-        }
     }
 }
 

@@ -34,6 +34,7 @@ mod pending_puts;
 mod plugins;
 mod processes;
 mod publisher;
+mod put_counts;
 mod queues;
 mod receive;
 mod receiver;

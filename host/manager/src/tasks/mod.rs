@@ -23,6 +23,7 @@ mod memory;
 mod mode;
 mod notes;
 mod open_unit;
+pub mod output;
 pub(crate) mod progress;
 pub(crate) mod proxy;
 mod publish;

@@ -17,8 +17,8 @@ use tokio::sync::oneshot;
 
 use super::live::session::LiveSession;
 use super::mode::Mode as _;
+use super::output::OutputRoom;
 use super::proxy::ProxySession;
-use super::puts::OutputRoom;
 use super::replay::session::ReplaySession;
 use super::round_trips::RoundTrips;
 use super::task::Task;

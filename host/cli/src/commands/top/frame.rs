@@ -1,150 +1,22 @@
-//! Takes a snapshot of a host and renders it as a `top` frame: a header, alarms, queues and running
-//! tasks.
+//! Renders a snapshot of a host as a `top` frame: a header, alarms, queues and running tasks.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
-use oncue_api_types::client::{
-    AlarmsView, LedgerView, QueueView, QueuesPage, StatusView, TaskRecord,
-};
+use oncue_api_types::client::QueueView;
 use oncue_terminal::cells;
-use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{
     duration_cell, format_bytes, format_duration, format_number, number_of,
 };
 use oncue_terminal::render::values::plain;
-use serde_json::{Value, json};
 
+use super::snapshot::{RECORDS, Rates, TopSnapshot};
 use crate::args::top::Sort;
-use crate::client::{Client, Request, decode};
 use crate::commands::failures::is_failing;
 use crate::commands::queue::hold_reason;
 
 /// The maximum number of running tasks shown.
 const TASKS: usize = 10;
-
-/// The number of most recent task records that `top` fetches. A running task that is older than
-/// these records is not listed.
-const RECORDS: usize = 200;
-
-/// The state of the host at one point in time.
-#[derive(Clone, Debug)]
-pub(super) struct TopSnapshot {
-    /// The host's original JSON responses, which `-o json` prints.
-    json: Value,
-    status: StatusView,
-    ledger: LedgerView,
-    queues: Vec<QueueView>,
-    tasks: Vec<TaskRecord>,
-    alarms: AlarmsView,
-}
-
-impl TopSnapshot {
-    /// Fetches a new snapshot from the host.
-    pub(super) fn take(client: &Client) -> Result<Self, Failure> {
-        let ask = |path: &str| client.ask(Request::get(&[path]));
-        let alarms = match ask("alarms") {
-            Err(failure) if failure.exit == Exit::NotFound => Value::Null,
-            alarms => alarms?,
-        };
-        let (status, ledger) = (ask("status")?, ask("ledger")?);
-        let queues = client.list("queues", &[], None)?;
-        let tasks = client.ask(Request::get(&["tasks"]).query("max", Some(RECORDS)))?;
-        Self::new([status, ledger, queues, tasks, alarms])
-    }
-
-    fn new([status, ledger, queues, tasks, alarms]: [Value; 5]) -> Result<Self, Failure> {
-        Ok(Self {
-            status: decode(&status)?,
-            ledger: decode(&ledger)?,
-            queues: decode::<QueuesPage>(&queues)?.queues,
-            tasks: decode(&tasks)?,
-            alarms: decode(&alarms)?,
-            json: json!({
-                "status": status, "ledger": ledger, "queues": queues, "tasks": tasks,
-                "alarms": alarms,
-            }),
-        })
-    }
-
-    /// Returns the milliseconds from `time` to this snapshot.
-    fn age(&self, time: u64) -> u64 {
-        self.status.now.saturating_sub(time)
-    }
-
-    fn flows(&self) -> BTreeMap<&str, Flow> {
-        let flow = |&QueueView { puts, depth, .. }: &QueueView| Flow { puts, depth };
-        let queues = self.queues.iter();
-        queues.map(|it| (it.name.as_str(), flow(it))).collect()
-    }
-
-    /// Returns each queue's per-second message rates between the snapshot `before` and this one.
-    fn rates(&self, before: &Self) -> BTreeMap<&str, Rates> {
-        if self.status.started != before.status.started {
-            // The host restarted, which reset its counters.
-            return BTreeMap::new();
-        }
-        let seconds = self.age(before.status.now).max(1) as f64 / 1_000.0;
-        let earlier = before.flows();
-        let flows = self.flows().into_iter();
-        let rates = flows.filter_map(|(name, flow)| {
-            let earlier = earlier.get(name)?;
-            Some((name, Rates::between(earlier, &flow, seconds)))
-        });
-        rates.collect()
-    }
-
-    /// Returns the snapshot as JSON, including per-second rates if an earlier snapshot is given.
-    pub(super) fn as_json(&self, before: Option<&Self>) -> Value {
-        let mut json = self.json.clone();
-        if let (Some(before), Some(fields)) = (before, json.as_object_mut()) {
-            let rates = self.rates(before).into_iter();
-            let rates = rates.map(|(name, rates)| {
-                let rates = json!({ "put": rates.put, "left": rates.left });
-                (name.to_owned(), rates)
-            });
-            fields.insert("rates".to_owned(), Value::Object(rates.collect()));
-        }
-        json
-    }
-}
-
-/// A queue's put count and depth at one moment. Two such samples give the queue's message rates.
-#[derive(Clone, Copy, Debug)]
-struct Flow {
-    /// The number of messages put since the host started.
-    puts: u64,
-    depth: u64,
-}
-
-/// The rates at which messages enter and leave a queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Rates {
-    /// Messages per second that were put on the queue or moved to it.
-    put: f64,
-    /// Messages per second that were consumed, moved away, removed or expired.
-    left: f64,
-}
-
-impl Rates {
-    fn between(before: &Flow, now: &Flow, seconds: f64) -> Self {
-        let put = now.puts.saturating_sub(before.puts);
-        // Dead-lettered and redriven messages arrive without counting as puts, so any growth beyond
-        // the puts is also counted as arrivals.
-        let left = (before.depth + put).saturating_sub(now.depth);
-        let came = (now.depth + left).saturating_sub(before.depth);
-        Self {
-            put: came as f64 / seconds,
-            left: left as f64 / seconds,
-        }
-    }
-
-    /// Returns the change in queue depth per second.
-    fn growth(self) -> f64 {
-        self.put - self.left
-    }
-}
 
 /// The display options of `top`, which the user can change with keys.
 #[derive(Clone, Copy, Debug)]
@@ -379,6 +251,9 @@ fn tasks(snapshot: &TopSnapshot) -> Table {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
+    use super::super::snapshot::Flow;
     use super::*;
 
     fn snapshot(now: u64, depth: u64, puts: u64) -> TopSnapshot {

@@ -1,6 +1,7 @@
 //! The `top` command, which shows a live view of a host or prints a single frame.
 
 mod frame;
+mod snapshot;
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -18,7 +19,8 @@ use oncue_terminal::exit::Failure;
 
 use super::Context;
 use crate::args::top::{Sort, TopArgs};
-use frame::{TopSnapshot, View, draw};
+use frame::{View, draw};
+use snapshot::TopSnapshot;
 
 /// The minimum refresh interval in milliseconds. Each refresh sends five requests to the host.
 const MIN_INTERVAL: u64 = 200;

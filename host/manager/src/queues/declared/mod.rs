@@ -5,6 +5,7 @@
 //! or deleting a queue, is left to the scheduler.
 
 mod admission;
+mod backlog;
 mod body_sizes;
 mod dead_letter_limits;
 mod dead_lettering;
@@ -25,13 +26,11 @@ mod tally;
 mod undeliverable;
 pub(crate) mod unlogged;
 
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use oncue_core::declared::{DeathReason, Declaration, QueueKind};
-use oncue_core::message::{Body, Header, Message, Sequence};
-use oncue_core::message_limits::metadata_bytes;
+use oncue_core::message::{Header, Sequence};
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::OwnerId;
@@ -40,6 +39,8 @@ use oncue_store::{Due, DueWhat};
 use parking_lot::Mutex;
 
 pub(crate) use admission::{Admission, show_own_expiry};
+use backlog::Backlog;
+pub(crate) use backlog::Discard;
 pub(crate) use body_sizes::BodySizes;
 pub(crate) use deletion_cause::DeletionCause;
 use drop_log::DropLog;
@@ -65,25 +66,6 @@ use crate::contract::status::DeclarationView;
 /// The scheduler never sleeps for more than a second, so it notices later expiries without being
 /// woken.
 const SHORT_TTL: Millis = 1_100;
-
-/// The maximum number of messages in the discard backlog. The backlog holds messages that have been
-/// taken from their queues and are waiting for the scheduler to discard them.
-const MAX_BACKLOG: usize = 4_096;
-
-/// The number of messages awaiting discard at which the scheduler stops taking expired messages
-/// from their queues.
-///
-/// This is lower than the overall limit ([`MAX_BACKLOG`]), so that a flood of expiries cannot stall
-/// the enforcement of length limits.
-const MAX_EXPIRY_BACKLOG: usize = 1_024;
-
-/// The maximum total size of the messages that are waiting to be discarded, in bytes.
-/// [`MAX_BACKLOG`] limits their number.
-const MAX_BACKLOG_BYTES: u64 = 64 << 20;
-
-/// The total size of the messages awaiting discard at which the scheduler stops taking expired
-/// messages from their queues, in bytes. See also [`MAX_EXPIRY_BACKLOG`].
-const MAX_EXPIRY_BACKLOG_BYTES: u64 = 16 << 20;
 
 /// The maximum number of messages that are taken from a queue at once to be discarded.
 ///
@@ -251,35 +233,6 @@ pub(crate) struct Discards {
     log: Mutex<DropLog>,
 }
 
-/// A message that is waiting for the scheduler to drop or dead-letter it. It is claimed in the
-/// store, so no consumer can receive it.
-#[derive(Debug)]
-pub(crate) struct Discard {
-    pub(crate) queue: Arc<QueueState>,
-    pub(crate) owner: OwnerId,
-    pub(crate) message: Message,
-    pub(crate) reason: DeathReason,
-}
-
-impl Discard {
-    /// Returns the memory that the message occupies, in bytes.
-    fn bytes(&self) -> u64 {
-        let body = match &self.message.body {
-            Body::Whole(bytes) => bytes.len() as u64,
-            Body::Stored { .. } => 0,
-        };
-        body + metadata_bytes(&self.message)
-    }
-}
-
-/// The messages that have been taken from their queues and are waiting for the scheduler to discard
-/// them, oldest first.
-#[derive(Debug, Default)]
-struct Backlog {
-    discards: VecDeque<Discard>,
-    bytes: u64,
-}
-
 /// The manager-wide state for queues that clients declare, such as the discard backlog, quotas and
 /// drop counters.
 #[derive(Debug, Default)]
@@ -317,42 +270,6 @@ impl DeclaredQueues {
     /// Disables the deletion of unused queues (`x-expires`) until the host restarts.
     pub(crate) fn suspend_expiry(&self) {
         self.is_expiry_suspended.store(true, Ordering::SeqCst);
-    }
-
-    pub(crate) fn add_to_backlog(&self, discards: impl IntoIterator<Item = Discard>) {
-        let mut backlog = self.backlog.lock();
-        for discard in discards {
-            backlog.bytes += discard.bytes();
-            backlog.discards.push_back(discard);
-        }
-        self.has_backlog.store(true, Ordering::SeqCst);
-    }
-
-    /// Removes and returns the next message that is waiting to be discarded, if `wanted` returns
-    /// true for it.
-    pub(crate) fn next_discard(&self, wanted: impl FnOnce(&Discard) -> bool) -> Option<Discard> {
-        let mut backlog = self.backlog.lock();
-        let next = backlog.discards.pop_front_if(|it| wanted(it));
-        backlog.bytes -= next.as_ref().map_or(0, Discard::bytes);
-        if backlog.discards.is_empty() {
-            self.has_backlog.store(false, Ordering::SeqCst);
-        }
-        next
-    }
-
-    /// Returns whether the backlog of messages awaiting discard is full.
-    ///
-    /// The limit depends on `reason`, and is lower for expired messages.
-    pub(crate) fn is_backlog_full(&self, reason: DeathReason) -> bool {
-        if !self.has_backlog.load(Ordering::SeqCst) {
-            return false;
-        }
-        let (max, max_bytes) = match reason {
-            DeathReason::Expired => (MAX_EXPIRY_BACKLOG, MAX_EXPIRY_BACKLOG_BYTES),
-            _ => (MAX_BACKLOG, MAX_BACKLOG_BYTES),
-        };
-        let backlog = self.backlog.lock();
-        backlog.discards.len() >= max || backlog.bytes >= max_bytes
     }
 
     /// Counts a message that was discarded from `queue`. It counts as dead-lettered if `is_routed`

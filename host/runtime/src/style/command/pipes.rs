@@ -15,7 +15,7 @@ use oncue_core::outcome::Outcome;
 use oncue_core::quantity::{format_bytes, number_of};
 use oncue_manager::contract::task::Delivered;
 use oncue_manager::tasks::TaskSession;
-use oncue_manager::tasks::puts::OutputRoom;
+use oncue_manager::tasks::output::OutputRoom;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use wasmtime_wasi::async_trait;

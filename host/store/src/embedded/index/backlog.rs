@@ -9,7 +9,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Wait;
 
 use super::Index;
-use super::browse::ByLane;
+use super::by_lane::ByLane;
 use crate::StoreError;
 use crate::embedded::engine::Engine;
 use crate::embedded::format::codec::Location;

@@ -12,10 +12,11 @@ use oncue_core::message_limits::PageSize;
 use oncue_core::names::QueueName;
 
 use super::Index;
+use super::by_lane::{ByLane, Rank};
 use super::lookup::FoundMessage;
 use crate::embedded::engine::Engine;
-use crate::embedded::format::codec::{IndexRow, Location, PlaceRow, Record, corrupt};
-use crate::embedded::format::layout::{self, Key, QueueNo, Space};
+use crate::embedded::format::codec::{Location, Record, corrupt};
+use crate::embedded::format::layout::{Key, QueueNo};
 use crate::{Browse, Browsed, MessageState, Page, StoreError};
 
 /// The maximum number of rows scanned for one page, which bounds its latency. The next page
@@ -42,10 +43,6 @@ const SECTIONS: [Section; 6] = [
     Section::GroupHeld,
     Section::Parked,
 ];
-
-/// The sort key of a message in a queue's listing. It consists of the priority, inverted so that
-/// high priorities sort first, and the sequence number.
-type Rank = (u8, u64);
 
 /// The result of advancing a browse by one message.
 enum Next {
@@ -426,72 +423,6 @@ fn section_of(state: MessageState) -> Section {
         MessageState::Waiting(..) => Section::Waiting,
         MessageState::GroupHeld => Section::GroupHeld,
         MessageState::Parked => Section::Parked,
-    }
-}
-
-/// Identifies an on-disk index of messages. Each of these indexes is sorted by queue, priority and
-/// sequence number.
-#[derive(Clone, Copy)]
-pub(crate) enum ByLane {
-    Ready,
-    Requeued,
-    Member,
-    Place,
-    Parked,
-}
-
-impl ByLane {
-    pub(crate) fn space(self) -> Space {
-        match self {
-            Self::Ready => Space::Ready,
-            Self::Requeued => Space::Requeued,
-            Self::Member => Space::Group,
-            Self::Place => Space::Place,
-            Self::Parked => Space::Parked,
-        }
-    }
-
-    pub(crate) fn key(self, number: QueueNo, (inverse, sequence): Rank) -> Key {
-        let priority = MAX_PRIORITY.saturating_sub(inverse);
-        match self {
-            Self::Ready | Self::Requeued | Self::Parked => {
-                layout::ordered(number, priority, sequence).to_vec()
-            }
-            Self::Member => layout::member(number, priority, sequence),
-            Self::Place => layout::place(number, priority, sequence),
-        }
-    }
-
-    fn range(self, number: QueueNo, after: Option<Rank>, low: Option<Rank>) -> (Key, Key) {
-        let after = after.map(|(inverse, sequence)| (inverse, sequence.saturating_add(1)));
-        let start = after.max(low).unwrap_or((0, 0));
-        (
-            self.key(number, start),
-            self.key(number, (MAX_PRIORITY, u64::MAX)),
-        )
-    }
-
-    fn split(self, key: &[u8]) -> Option<(QueueNo, u8, u64)> {
-        match self {
-            Self::Ready | Self::Requeued | Self::Parked => layout::split_ordered(key),
-            Self::Member => layout::split_member(key),
-            Self::Place => layout::split_place(key),
-        }
-    }
-
-    pub(super) fn read(
-        self,
-        key: &[u8],
-        record: &Record,
-    ) -> Result<(Location, Option<std::sync::Arc<str>>), StoreError> {
-        Ok(match self {
-            Self::Place => (record.decode::<PlaceRow>(Space::Place, key)?.location, None),
-            Self::Parked => (Location::Parked, None),
-            Self::Ready | Self::Requeued | Self::Member => (
-                Location::Free,
-                record.decode::<IndexRow>(self.space(), key)?.group,
-            ),
-        })
     }
 }
 

@@ -6,7 +6,8 @@
 //! that is still being written are not visible. Commits change it through `batch/apply.rs`.
 
 pub(super) mod backlog;
-pub(super) mod browse;
+mod browse;
+pub(super) mod by_lane;
 pub(super) mod cache;
 mod damaged;
 mod discarded;

@@ -12,7 +12,7 @@ use crate::embedded::engine::Engine;
 use crate::embedded::format::codec::{DedupRow, Location};
 use crate::embedded::format::layout::{self, QueueNo, Space};
 use crate::embedded::index::Index;
-use crate::embedded::index::browse::ByLane;
+use crate::embedded::index::by_lane::ByLane;
 use crate::embedded::index::message::Placement;
 use crate::{Browsed, StoreError};
 

@@ -1,0 +1,133 @@
+//! Builds the put requests for a handler's output and for the messages that it forwards.
+//!
+//! Permissions and limits are checked later, in [`super::puts`].
+
+use bytes::Bytes;
+use oncue_core::amqp::{OWN_EXPIRY, OWN_PRIORITY};
+use oncue_core::definition::QueueAttributes;
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+
+use super::puts::correlation;
+use super::task::Task;
+use crate::contract::port::{PutOptions, PutRequest};
+use crate::contract::reply::{REPLY_LIFETIME, is_reply_queue};
+use crate::contract::task::Delivered;
+
+/// A handler's output queue, and the largest message that the queue accepts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutputRoom {
+    pub queue: QueueName,
+    /// The largest message body that the output queue accepts, in bytes.
+    pub most: u64,
+}
+
+impl Task {
+    pub(super) fn output_request(
+        &self,
+        message: &Delivered,
+        body: Bytes,
+        mut options: PutOptions,
+    ) -> Option<PutRequest> {
+        let queue = self.output_queue(message)?;
+        options.correlation_id = Some(correlation(&message.message.header));
+        Some(PutRequest {
+            queue,
+            body,
+            options,
+        })
+    }
+
+    /// Returns whether the handler's output goes to the message's reply-to queue.
+    #[must_use]
+    pub fn output_is_reply(&self, message: &Delivered) -> bool {
+        let reply_to = &message.message.header.reply_to;
+        reply_to.is_some() && *reply_to == self.output_queue(message)
+    }
+
+    fn output_queue(&self, message: &Delivered) -> Option<QueueName> {
+        let wanted = self.spec.attributes.output.as_ref();
+        wanted.or(message.message.header.reply_to.as_ref()).cloned()
+    }
+
+    /// Returns the queue that receives the handler's output for `message`, and that queue's message
+    /// size limit.
+    ///
+    /// `fallback` supplies the limit if the queue's definition is unavailable, as in a replay or on
+    /// a remote worker.
+    pub(super) fn room_for_output(
+        &self,
+        message: &Delivered,
+        fallback: impl FnOnce() -> Option<u64>,
+    ) -> Option<OutputRoom> {
+        let queue = self.output_queue(message)?;
+        // An undefined queue is no error yet, because the put will report it.
+        let most = match self.shared.route(&queue) {
+            Ok(route) => route.attributes.max_message_length,
+            Err(_) => fallback().unwrap_or(QueueAttributes::default().max_message_length),
+        };
+        Some(OutputRoom { queue, most })
+    }
+
+    pub(super) fn forward_request(
+        &self,
+        message: &Delivered,
+        body: Bytes,
+        queue: &QueueName,
+    ) -> PutRequest {
+        let header = &message.message.header;
+        let now = message.skew.to_wall(self.shared.now());
+        // The copy gets a new id, but the requester matches the reply by the original's id. An
+        // AMQP publisher is the exception, because it never learns that id.
+        let knows_id = |reply_to| is_reply_queue(reply_to) || header.amqp.is_none();
+        let is_awaited = header.reply_to.as_ref().is_some_and(knows_id);
+        let mut properties = header.properties.clone();
+        // The host added these properties, so they could take the copy over the property limits.
+        properties.retain(|(name, _)| name != OWN_EXPIRY && name != OWN_PRIORITY);
+        let expiry = (self.shared.inherited_expiry(&message.queue, header))
+            .filter(|at| !is_reply_lifetime(message, *at))
+            .map(|at| at.since(now));
+        let options = PutOptions {
+            correlation_id: match is_awaited {
+                true => Some(correlation(header)),
+                false => header.correlation_id.clone(),
+            },
+            reply_to: header.reply_to.clone(),
+            group: header.group.clone(),
+            group_sequence: header.group_sequence,
+            priority: Some(header.own_priority()),
+            persistent: Some(header.persistent),
+            content_type: header.content_type.clone(),
+            properties,
+            delay: None,
+            expiry,
+            idempotency_key: None,
+            restarts_hops: false,
+            inherits_expiry: expiry.is_some(),
+            is_repeat_only: false,
+            allows_copy_key: false,
+            amqp: header
+                .amqp
+                .as_ref()
+                .map(crate::contract::amqp::forwarded)
+                .or_else(|| self.shared.return_route(&message.queue, queue)),
+        };
+        PutRequest {
+            queue: queue.clone(),
+            body,
+            options,
+        }
+    }
+}
+
+/// Returns whether `message` is a reply and `expires` is just the default expiry time for replies.
+///
+/// That default exists to clean up uncollected replies, so it must not be copied when a handler
+/// forwards the message.
+fn is_reply_lifetime(message: &Delivered, expires: Timestamp) -> bool {
+    /// The tolerated clock skew between queue managers, in milliseconds. A reply's put time may
+    /// come from another manager's clock, which distorts the lifetime computed below.
+    const CLOCK_TOLERANCE: u64 = 3_600_000;
+    is_reply_queue(&message.queue)
+        && expires.since(message.message.header.put_time) >= REPLY_LIFETIME - CLOCK_TOLERANCE
+}
