@@ -57,7 +57,9 @@ fn a_version_that_was_rolled_back_gets_no_message_after_a_restore() {
     new.write("p.wasm", version(2));
     let restored = new.start();
     let reason = quarantined(&restored, "p");
-    assert!(reason.contains(&digest(&version(1))[..12]), "{reason}");
+    let fix = format!("Put version {} into", &digest(&version(1))[..12]);
+    assert!(reason.contains(&fix), "{reason}");
+    assert!(!reason.contains("deploy this version again"), "{reason}");
     let id = restored.put("p", b"waits");
     new.write("p.wasm", version(1));
     assert_eq!(restored.record_of("p", &id)["digest"], digest(&version(1)));

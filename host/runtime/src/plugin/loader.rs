@@ -28,7 +28,7 @@ use super::compile::{Cancelled, CompileBounds, CompileError, Compiler};
 use super::detect::{self, DetectedStyle};
 use super::digest::Digest;
 use super::introspect::{self, Interfaces};
-use super::refusal::Refusal;
+use super::refusal::{DEPLOY_AGAIN, Refusal};
 use super::signatures::PluginKeys;
 use crate::crashes::VersionTag;
 use crate::engine::{InstantiationCost, Loaded, Sandbox};
@@ -102,7 +102,7 @@ impl Loader {
         let bytes = source.read(digest).map_err(|error| {
             CheckError::host(format!(
                 "\"{file}\": the copy of this version in the host's data directory cannot be read \
-                 ({error}); deploy this version again"
+                 ({error}){DEPLOY_AGAIN}"
             ))
         })?;
         // An archived version may predate the current keys. The failure is temporary, because the

@@ -6,6 +6,9 @@ use oncue_core::code::Code;
 use oncue_core::definition::{NEXT_FAULT, split_joined_faults};
 use serde::{Serialize, Serializer};
 
+/// The hint that ends the error for a version that is missing from the data directory.
+pub(crate) const DEPLOY_AGAIN: &str = "; deploy this version again";
+
 /// The reasons why a plugin could not be loaded or changed, as one or more error messages. They are
 /// joined into one string for display and serialization.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +98,16 @@ impl Refusal {
             last.push_str(suffix);
         }
         self.has_code = false;
+        self
+    }
+
+    /// Removes `suffix` from the text of this error, if the text ends with it.
+    pub(crate) fn without_suffix(mut self, suffix: &str) -> Self {
+        if let Some(last) = self.faults.last_mut()
+            && last.ends_with(suffix)
+        {
+            last.truncate(last.len() - suffix.len());
+        }
         self
     }
 

@@ -126,11 +126,11 @@ impl PluginEntry {
         };
         let file = self.wanted.as_ref().and_then(Candidate::digest);
         let replacement = file.filter(|file| **file != pin.instead_of);
-        if pin.is_open_rollout()
+        if (pin.is_open_rollout() || self.needs_pin_for_rollout())
             && !self.record.uninstalled
             && replacement.is_some_and(|file| *file != pin.component)
         {
-            // The rollout stays open; `begin_rollout` gives it the next version that passes.
+            // The pin stays; `begin_rollout` gives it the next version that passes.
             return actions;
         }
         let file_check = self.file_key().and_then(|key| self.checks.get(&key));

@@ -11,7 +11,7 @@ use oncue_manager::contract::rollout::{NextVersion, RolloutReport};
 
 use super::super::archive::{Pin, Record, RolloutState};
 use super::super::digest::Digest;
-use super::super::refusal::Refusal;
+use super::super::refusal::{DEPLOY_AGAIN, Refusal};
 use super::entry::{GoodVersion, PluginEntry, VersionCheck, put_first};
 use super::target::CheckStatus;
 use super::{Action, Catalog, CheckJob, Key, ServingState, Update, attributes};
@@ -224,7 +224,8 @@ impl PluginEntry {
         if self.is_pinned() || !has_passed || self.lost_output_of_file(plugin).is_some() {
             return None;
         }
-        // Only an open rollout survives a change of file. It continues even if paused with share 0.
+        // `settle_pin` has kept either an open rollout, which continues even if paused with share
+        // 0, or a restored rollback.
         if let Some(pin) = &mut self.record.pin {
             pin.instead_of = key.component;
             pin.rollout = Some(Box::default());
@@ -321,11 +322,12 @@ impl PluginEntry {
                      version ({short}) {rollout_status}. The previous version cannot be loaded: "
                 );
                 let fix = format!(
-                    ". Put the previous version into the plugins directory. That ends the rollback \
-                     or rollout, so also remove the new version from your deployment. If it is \
-                     copied in again, it can get all messages. Alternatively, switch to the new \
-                     version by running oncue plugin promote {plugin}"
+                    ". Put version {pinned} into the plugins directory. That ends the rollback or \
+                     rollout, so version {short} can get all messages if it is copied in again. \
+                     Alternatively, give version {short} all messages now by running oncue plugin \
+                     promote {plugin}"
                 );
+                let reason = reason.without_suffix(DEPLOY_AGAIN);
                 let reason = reason.prefixed(&problem).suffixed(&fix);
                 return (CheckStatus::Failed(reason, again), None, job);
             }

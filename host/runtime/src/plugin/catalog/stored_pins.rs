@@ -12,7 +12,7 @@ use oncue_core::rollout::Tally;
 use super::super::archive::Pin;
 use super::super::digest::Digest;
 use super::entry::PluginEntry;
-use super::{Action, Catalog};
+use super::{Action, Catalog, attributes};
 
 impl Catalog {
     /// Sets the version pins that were read from the message store at start-up. A pin keeps an
@@ -57,6 +57,15 @@ impl Catalog {
 }
 
 impl PluginEntry {
+    /// Returns whether the plugin's file needs a gradual rollout although the plugin has no version
+    /// history, as after a restore. Only the pin then names the version to compare the file with.
+    pub(super) fn needs_pin_for_rollout(&self) -> bool {
+        let wanted = self.wanted.as_ref();
+        let definitions = wanted.and_then(|it| it.definitions.as_ref().ok());
+        let in_manifest = definitions.map_or(0, |it| attributes(it).rollout.share);
+        self.record.versions.is_empty() && self.share.unwrap_or(in_manifest) > 0
+    }
+
     /// Returns whether this host is missing the rollback or rollout state in `stored`, as can
     /// happen after a restore from backup.
     ///
@@ -66,7 +75,10 @@ impl PluginEntry {
         let newest = self.record.versions.first();
         let has_served = newest.is_some_and(|version| version.component == *file);
         if stored.instead_of != *file {
-            return stored.is_open_rollout() && self.record.pin.is_none() && !has_served;
+            // Without a history, a third version needs the stored rollback to start its rollout.
+            let is_needed = self.record.versions.is_empty() && stored.component != *file;
+            let applies = stored.is_open_rollout() || is_needed;
+            return applies && self.record.pin.is_none() && !has_served;
         }
         match self.pin() {
             Some(own) => own.is_open_rollout() && !stored.is_open_rollout(),

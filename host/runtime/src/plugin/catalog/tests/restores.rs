@@ -60,6 +60,23 @@ fn a_stored_rollback_does_not_apply_to_another_file() {
 }
 
 #[test]
+fn a_third_version_does_not_bypass_its_share_after_a_restored_rollback() {
+    let manifest = ("p.toml", "[process]\nrollout.share = 10\n");
+    for first_file in ["two", "three"] {
+        let mut host = restored(&rolled_back(), BTreeMap::new());
+        for file in [first_file, "three"] {
+            host.files(&[manifest, ("p.wasm", file)]);
+            host.work(&["late one"]);
+            host.check("p", "quarantined");
+        }
+        let record = host.catalog.promoted(&name("p"), "").expect("promoted");
+        host.catalog.set_record(&name("p"), record);
+        host.turn();
+        host.check("p", "ready three");
+    }
+}
+
+#[test]
 fn an_interrupted_copy_of_the_same_file_does_not_end_a_rollback() {
     for is_restarted in [false, true] {
         let mut host = rolled_back();
