@@ -14,6 +14,10 @@ const PART: usize = 1 << 20;
 /// The maximum size of a [`Document`] body, in bytes.
 const MAX_DOCUMENT: usize = 16 << 20;
 
+/// The average number of bytes that the database hashes for each poll of an unchanged document. A
+/// larger document is not hashed at every poll.
+const HASHED_PER_POLL: usize = 64 << 10;
+
 /// A conditional write of a document: a small file that hosts share through the database and
 /// replace atomically.
 #[derive(Debug, Default)]
@@ -48,6 +52,21 @@ struct Repairable {
     name: &'static str,
     revision: String,
     body: Vec<u8>,
+    /// The SHA-256 digest of `body`, as computed by the database.
+    digest: Vec<u8>,
+    /// The number of polls since the digest last matched, or `None` if only lengths are compared.
+    unverified_polls: Option<usize>,
+}
+
+impl Repairable {
+    /// Counts a poll, and returns whether that poll should compare the digest.
+    fn count_poll(&mut self) -> bool {
+        let Some(polls) = &mut self.unverified_polls else {
+            return false;
+        };
+        *polls = polls.saturating_add(1);
+        *polls >= self.body.len().div_ceil(HASHED_PER_POLL)
+    }
 }
 
 impl Files {
@@ -71,8 +90,20 @@ impl Files {
                 name,
                 revision: String::new(),
                 body: Vec::new(),
+                digest: Vec::new(),
+                unverified_polls: None,
             }),
         }
+    }
+
+    /// Creates a client like [`Self::repairing`] that also repairs damage that keeps the length.
+    #[must_use]
+    pub fn verifying(database: &Postgres, name: &'static str) -> Self {
+        let mut files = Self::repairing(database, name);
+        if let Some(copy) = &mut files.repairable {
+            copy.unverified_polls = Some(0);
+        }
+        files
     }
 
     /// Returns the revision and body of the document `name`, or `None` if it has not changed since
@@ -80,51 +111,71 @@ impl Files {
     ///
     /// A document that was never written has an empty body.
     pub fn read(&mut self, name: &str, known: &str) -> io::Result<Option<(String, Vec<u8>)>> {
-        let sql = "SELECT length(body), revision::text FROM documents WHERE name = $1";
-        let row = self.session.one(sql, &[&name])?;
+        let copy = self.repairable.as_mut().filter(|it| it.name == name);
+        let wants_digest = copy.is_some_and(Repairable::count_poll);
+        let sql = "SELECT length(body), revision::text, CASE WHEN $2 THEN sha256(body) END
+            FROM documents WHERE name = $1";
+        let row = self.session.one(sql, &[&name, &wants_digest])?;
         let mut length = row.get::<_, i32>(0).unsigned_abs() as usize;
         if row.get::<_, &str>(1) == known {
-            let Some(repaired) = self.repair(name, known, length)? else {
+            let digest: Option<&[u8]> = row.get(2);
+            let Some(repaired) = self.repair(name, known, length, digest)? else {
                 return Ok(None);
             };
             length = repaired;
         }
         let length = within_bound(name, length)?;
-        let sql = "SELECT revision::text, body FROM documents WHERE name = $1";
-        let row = self.session.bulk(length, sql, &[&name])?.pop();
-        let read: Option<(String, Vec<u8>)> = row.map(|row| (row.get(0), row.get(1)));
-        if let Some((revision, body)) = &read {
-            self.remember(name, revision, body);
-        }
-        Ok(read)
+        let sql = "SELECT revision::text, body, sha256(body) FROM documents WHERE name = $1";
+        let Some(row) = self.session.bulk(length, sql, &[&name])?.pop() else {
+            return Ok(None);
+        };
+        let (revision, body): (String, Vec<u8>) = (row.get(0), row.get(1));
+        self.remember(name, &revision, &body, row.get(2));
+        Ok(Some((revision, body)))
     }
 
-    /// Writes the remembered body of `revision` again if it does not have the `stored` length.
-    /// Returns the length of that body, or `None` if no repair is needed or possible.
-    fn repair(&mut self, name: &str, revision: &str, stored: usize) -> io::Result<Option<usize>> {
-        let copy = self.repairable.as_ref();
+    /// Writes the remembered body of `revision` again if it does not have the `stored` length or
+    /// the stored `digest`. Returns the length of that body, or `None` if no repair is needed or
+    /// possible.
+    fn repair(
+        &mut self,
+        name: &str,
+        revision: &str,
+        stored: usize,
+        digest: Option<&[u8]>,
+    ) -> io::Result<Option<usize>> {
+        let copy = self.repairable.as_mut();
         let copy = copy.filter(|it| it.name == name && it.revision == revision);
         // An empty copy may have been read after the damage.
-        let Some(copy) = copy.filter(|it| !it.body.is_empty() && it.body.len() != stored) else {
+        let Some(copy) = copy.filter(|it| !it.body.is_empty()) else {
             return Ok(None);
+        };
+        let length = copy.body.len();
+        let damage = match digest {
+            _ if stored != length => format!("{stored} bytes instead of {length}"),
+            Some(digest) if digest != copy.digest.as_slice() => "its contents changed".to_owned(),
+            Some(_) => {
+                copy.unverified_polls = Some(0);
+                return Ok(None);
+            }
+            None => return Ok(None),
         };
         // The new revision makes hosts that have read the damaged body read the document again.
         let sql = "UPDATE documents SET revision = DEFAULT, body = $2
             WHERE name = $1 AND revision::text = $3";
-        let length = copy.body.len();
         self.session
             .bulk(length, sql, &[&name, &copy.body, &revision])?;
         tracing::warn!(
-            "the list of {name} in the database was damaged ({stored} bytes instead of {length}), \
-             and has been written again"
+            "the list of {name} in the database was damaged ({damage}), and has been written again"
         );
         Ok(Some(length))
     }
 
-    fn remember(&mut self, name: &str, revision: &str, body: &[u8]) {
+    fn remember(&mut self, name: &str, revision: &str, body: &[u8], digest: &[u8]) {
         if let Some(copy) = self.repairable.as_mut().filter(|it| it.name == name) {
             revision.clone_into(&mut copy.revision);
             body.clone_into(&mut copy.body);
+            digest.clone_into(&mut copy.digest);
         }
     }
 
@@ -136,7 +187,7 @@ impl Files {
             AND cardinality($5::text[]) = (SELECT count(*) FROM contents
                 WHERE digest = ANY($5) AND part = 0 AND uploaded > now() - interval '30 minutes')
             AND ($6::bigint IS NULL OR $6 = (SELECT nonce FROM lease))
-            RETURNING revision::text";
+            RETURNING revision::text, sha256(body)";
         let owner = new.owner.map(u64::cast_signed);
         let rows = self.session.bulk(
             within_bound(new.name, new.body.len())?,
@@ -150,11 +201,12 @@ impl Files {
                 &owner,
             ],
         )?;
-        let written: Option<String> = rows.first().map(|row| row.get(0));
-        if let Some(revision) = &written {
-            self.remember(new.name, revision, new.body);
-        }
-        Ok(written)
+        let Some(row) = rows.first() else {
+            return Ok(None);
+        };
+        let revision: String = row.get(0);
+        self.remember(new.name, &revision, new.body, row.get(1));
+        Ok(Some(revision))
     }
 
     /// Returns the store metadata saved under `name` by [`Self::record_fact`], if any.

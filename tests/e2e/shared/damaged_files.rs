@@ -45,6 +45,26 @@ fn a_running_host_repairs_the_token_list_and_an_emptied_list_admits_nobody() {
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_running_host_repairs_a_token_list_that_keeps_its_length_and_still_parses() {
+    let database = Database::start();
+    let ([home], [_a]) = start(&database.url(), &STEADY);
+    token(&home, &["watcher", "--role", "observer"]);
+    until("the token to be shared", || {
+        database.psql("SELECT count(*) FROM oncue.documents WHERE name = 'tokens-required'") == "1"
+    });
+    let body = || database.psql("SELECT body FROM oncue.documents WHERE name = 'tokens'");
+    let whole = body();
+    let damaged = database.psql(
+        "UPDATE oncue.documents
+         SET body = convert_to(replace(convert_from(body, 'UTF8'), 'observer', 'operator'), 'UTF8')
+         WHERE name = 'tokens' RETURNING convert_from(body, 'UTF8')",
+    );
+    assert!(damaged.contains("operator"), "{damaged}");
+    until("the repair", || body() == whole);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn an_outdated_host_does_not_restore_a_revoked_token_to_an_emptied_list() {
     let database = Database::start();
     let (homes, [a, b]) = start(&database.url(), &STEADY);
