@@ -106,6 +106,7 @@ macro_rules! with_quickjs {
             text!("oncue/globals.d.ts", "ts/globals.d.ts"),
             text!("oncue/async-functions.js", "quickjs/async-functions.js"),
             text!("oncue/async-iteration.js", "quickjs/async-iteration.js"),
+            text!("oncue/async-runtime.js", "quickjs/async-runtime.js"),
             text!("oncue/build/axios.js", "quickjs/build/axios.js"),
             text!("oncue/build/features.js", "quickjs/build/features.js"),
             text!("oncue/build/lowering.js", "quickjs/build/lowering.js"),

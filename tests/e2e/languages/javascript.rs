@@ -90,23 +90,3 @@ fn a_package_that_needs_node_is_refused_with_an_alternative() {
         assert!(errors.contains(wanted), "no {wanted:?} in {errors}");
     }
 }
-
-#[test]
-#[ignore = "needs guest toolchains: run .ci/tool-tests"]
-fn the_build_fails_when_esbuild_rewrites_async_generators_differently() {
-    let tools = web_apis().folder.join("node_modules");
-    let place = tempfile::tempdir().unwrap();
-    let folder = new_project(place.path(), "jobs", "js");
-    std::os::unix::fs::symlink(tools, folder.join("node_modules")).unwrap();
-    // Another option stands in for another version of esbuild.
-    let path = folder.join("oncue/build/lowering.js");
-    let source = fs::read_to_string(&path).unwrap();
-    let changed = source.replace(r#""async-await": false"#, r#""async-await": true"#);
-    fs::write(path, changed).unwrap();
-    let mut bundle = Command::new("node");
-    bundle.args(["oncue/bundle.js", "handler.js"]);
-    let output = bundle.current_dir(folder).output().unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success(), "{errors}");
-    assert!(errors.contains("cannot correct"), "{errors}");
-}

@@ -3,15 +3,15 @@
 
 const { bind, toString } = Function.prototype;
 
-/** The engine's prototypes, by the helper that the bundler calls in a rewritten function. */
+/** The engine's prototypes, by the string that begins the body of a rewritten function. */
 const PROTOTYPES = Function(`return {
-  __async: Object.getPrototypeOf(async function () {}),
-  __asyncGenerator: Object.getPrototypeOf(async function* () {}),
+  call: Object.getPrototypeOf(async function () {}),
+  generate: Object.getPrototypeOf(async function* () {}),
 }`)();
 
 /** Comments, strings, brackets and arrows: enough to find the end of a parameter list. */
 const TOKENS = /\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\[^]|(?!\1)[^\\])*\1|=>|[()[\]{}]/g;
-const REWRITTEN_BODY = /^(?:=>|\{\s*(?:"use strict";\s*)?return)\s*(__async(?:Generator)?)\(/;
+const REWRITTEN_BODY = /^(?:=>\s*)?\{\s*"oncue:(call|generate)"/;
 
 /**
  * Returns the prototype that a function had before it was rewritten, or null if it was not.
@@ -19,7 +19,7 @@ const REWRITTEN_BODY = /^(?:=>|\{\s*(?:"use strict";\s*)?return)\s*(__async(?:Ge
  * @returns {object | null}
  */
 function prototypeInSource(source) {
-  if (!source.includes("__async")) return null;
+  if (!source.includes("oncue:")) return null;
   let depth = 0;
   for (const { 0: token, index } of source.matchAll(TOKENS)) {
     if (depth === 0 && (token === "=>" || token === "{")) {
@@ -105,8 +105,8 @@ function AsyncFunction(...parts) {
     return plain.apply(this, values);
   };
 }
-AsyncFunction.prototype = PROTOTYPES.__async;
-Object.defineProperty(PROTOTYPES.__async, "constructor", { value: AsyncFunction });
+AsyncFunction.prototype = PROTOTYPES.call;
+Object.defineProperty(PROTOTYPES.call, "constructor", { value: AsyncFunction });
 
 for (const prototype of Object.values(PROTOTYPES)) {
   Object.defineProperty(prototype.constructor, Symbol.hasInstance, {

@@ -1,23 +1,24 @@
-// Runs async generators, `yield*` and `for await` as the language specifies. build/lowering.js puts
-// these helpers in place of the bundler's, so this module must not import anything.
+// Runs async generators, `yield*` and `for await` as the language specifies.
+
+import { Promise, wait } from "./promise.js";
 
 /** @typedef {"next" | "throw" | "return"} Method */
 /** @typedef {(value: any) => void} Callback */
 /** @typedef {{ iterator: any, next: Function }} Source */
 
-/** What the body of a generator yields for an `await`. */
-export class Await {
+/** Marks a `yield` of an async generator. A value without a mark comes from an `await`. */
+export class Yield {
   /** @param {unknown} value */
   constructor(value) {
     this.value = value;
   }
 }
 
-/** What the body of a generator yields for a `yield*`. */
-class Delegation {
-  /** @param {Source} source */
-  constructor(source) {
-    this.source = source;
+/** Marks a `yield*` of an async generator. */
+export class Delegation {
+  /** @param {unknown} iterable */
+  constructor(iterable) {
+    this.source = sourceOf(iterable);
   }
 }
 
@@ -25,11 +26,6 @@ class Delegation {
 function requireObject(value) {
   if (Object(value) === value) return value;
   throw new TypeError(`iterator or iterator result ${String(value)} is not an object`);
-}
-
-/** @type {(value: unknown, fulfilled: Callback, rejected: Callback) => void} */
-function wait(value, fulfilled, rejected) {
-  Promise.resolve(value).then(fulfilled, rejected);
 }
 
 const noThrowMethod = () => new TypeError("the iterator has no throw method");
@@ -68,14 +64,15 @@ function fromSync(iterator) {
 
 /** @type {(iterable: any) => Source} */
 function sourceOf(iterable) {
-  const open = iterable[Symbol.asyncIterator] ?? iterable[Symbol.iterator];
+  const asynchronous = iterable[Symbol.asyncIterator];
+  const open = asynchronous ?? iterable[Symbol.iterator];
   if (typeof open !== "function") throw new TypeError("value is not async iterable");
   const opened = requireObject(open.call(iterable));
-  const iterator = iterable[Symbol.asyncIterator] ? opened : fromSync(opened);
+  const iterator = asynchronous ? opened : fromSync(opened);
   return { iterator, next: iterator.next };
 }
 
-/** Drives the body of an async generator, which the bundler has made a synchronous generator. */
+/** Drives the body of an async generator, which the build has made a synchronous generator. */
 class Driver {
   #body;
   /** @type {{ method: Method, value: unknown, resolve: Callback, reject: Callback }[]} */
@@ -170,14 +167,15 @@ class Driver {
     }
     const { value, done } = result;
     if (done) return this.#settle("resolve", { value, done });
-    if (value instanceof Await) {
-      return wait(value.value, (it) => this.#step("next", it), this.#stepThrow);
+    if (value instanceof Yield) {
+      const settle = (/** @type {unknown} */ it) => this.#settle("resolve", { value: it, done });
+      return wait(value.value, settle, this.#stepThrow);
     }
     if (value instanceof Delegation) {
       this.#delegate = value.source;
       return this.#resume("next", undefined);
     }
-    return wait(value, (it) => this.#settle("resolve", { value: it, done }), this.#stepThrow);
+    return wait(value, (it) => this.#step("next", it), this.#stepThrow);
   }
 
   /**
@@ -211,54 +209,64 @@ class Driver {
 // The engine's prototype provides `Symbol.asyncIterator` and `Symbol.toStringTag`.
 Object.setPrototypeOf(Driver.prototype, Object.getPrototypeOf(async function* () {}).prototype);
 
-/** @type {(receiver: unknown, values: unknown[] | null, body: Function) => Driver} */
-export function asyncGenerator(receiver, values, body) {
+/**
+ * Calls an async generator function.
+ * @type {(receiver: unknown, values: unknown[], body: Function) => Driver}
+ */
+export function generate(receiver, values, body) {
   return new Driver(body.apply(receiver, values));
 }
 
-/**
- * Returns its argument, because the bundler also wraps the `yield*` of synchronous generators.
- * build/lowering.js makes async generators call `yieldStar.async` instead.
- * @param {unknown} iterable
- */
-export function yieldStar(iterable) {
-  return iterable;
-}
+/** The state of one `for await` loop. */
+export class Loop {
+  continues = true;
+  isOpen = false;
+  /** @type {any} */
+  #source;
+  /** Stays true if the loop's body ends early, which requires closing the iterator. */
+  #isInBody = false;
 
-/** @type {(iterable: unknown) => Generator} */
-yieldStar.async = function* (iterable) {
-  return yield new Delegation(sourceOf(iterable));
-};
+  /** @param {unknown} iterable */
+  open(iterable) {
+    this.#source = sourceOf(iterable);
+    this.isOpen = true;
+  }
 
-/**
- * Returns a promise that rejects unless `result` becomes an object. It overrides `then`, because a
- * derived promise would resume the loop one microtask later than Node does.
- * @param {unknown} result
- */
-function checked(result) {
-  const promise = Promise.resolve(result);
-  /** @type {(fulfilled: Callback, rejected: Callback) => unknown} */
-  const then = (fulfilled, rejected) =>
-    promise.then((value) => {
-      try {
-        requireObject(value);
-      } catch (error) {
-        return rejected(error);
-      }
-      return fulfilled(value);
-    }, rejected);
-  // oxlint-disable-next-line no-thenable -- this is a promise
-  return Object.assign(Promise.resolve(), { then });
-}
+  next() {
+    return Reflect.apply(this.#source.next, this.#source.iterator, []);
+  }
 
-/** @param {unknown} iterable */
-export function forAwait(iterable) {
-  const { iterator, next } = sourceOf(iterable);
-  return {
-    next: () => checked(next.call(iterator)),
-    get return() {
-      const close = iterator.return;
-      return close && (() => checked(close.call(iterator)));
-    },
-  };
+  /**
+   * Yields the value of `result`, if it has one. The loop continues only if its body resumes this
+   * generator.
+   * @param {unknown} result
+   */
+  *take(result) {
+    this.continues = false;
+    if (requireObject(result).done) return;
+    const { value } = Object(result);
+    this.#isInBody = true;
+    yield value;
+    this.#isInBody = false;
+    this.continues = true;
+  }
+
+  /** @returns {Generator} */
+  *close() {
+    if (!this.#isInBody) return;
+    this.#isInBody = false;
+    const { iterator } = this.#source;
+    const close = iterator.return;
+    if (close !== undefined && close !== null) requireObject(yield close.call(iterator));
+  }
+
+  /** @param {unknown} error */
+  *fail(error) {
+    try {
+      yield* this.close();
+    } catch {
+      // The language reports only the first error.
+    }
+    throw error;
+  }
 }

@@ -5,24 +5,16 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { SourceMap } from "node:module";
 import { build, formatMessages, transform } from "esbuild";
 import { featuresOf } from "./build/features.js";
-import { LOWERING, PROBE, correctLowering, requireKnownLowering } from "./build/lowering.js";
+import { lowerAsync } from "./build/lowering.js";
 import { kitModules } from "./build/modules.js";
 import { absentApis, explain } from "./build/unsupported.js";
+
+const TARGET = "es2022";
 
 async function print(messages, kind) {
   const color = process.stderr.isTTY;
   for (const text of await formatMessages(messages, { kind, color })) console.error(text.trimEnd());
 }
-
-/**
- * Packages find the prototype of async iterators with `getPrototypeOf(async function* () {})`. This
- * matches what the bundler makes of that function, which is never called and can be put back.
- */
-const LOWERED_PROBE = new RegExp(
-  String.raw`(?<=getPrototypeOf\(\s*)function\s*\(\)\s*\{\s*return\s+__asyncGenerator\(\s*this,` +
-    String.raw`\s*null,\s*function\*\s*\(\)\s*\{\s*\}\s*\);?\s*\}`,
-  "g",
-);
 
 /** Returns the code, its source map, and the interfaces of the host that it imports. */
 async function bundle(options) {
@@ -31,8 +23,9 @@ async function bundle(options) {
     bundle: true,
     platform: "browser",
     plugins: [kitModules],
-    // async-functions.js lets libraries recognise the rewritten functions.
-    ...LOWERING,
+    target: TARGET,
+    // The engine's `import()` uses the engine's own promises, which are never run.
+    supported: { "dynamic-import": false },
     logLevel: "silent",
     logOverride: { "import-is-undefined": "error" },
     metafile: true,
@@ -49,9 +42,8 @@ async function bundle(options) {
   const output = (ending) => outputFiles.find((file) => file.path.endsWith(ending))?.text;
   const imports = new Set(metafile.outputs["bundle.js"].imports.map(({ path }) => path));
   const interfaces = [...imports].filter((name) => /^(oncue|wasi|stub):/.test(name));
-  const restore = (probe) => `async function* () {${probe.replace(/[^\n]/g, "")}}`;
   const map = options.sourcemap && JSON.parse(output(".map"));
-  return { code: output(".js").replace(LOWERED_PROBE, restore), map, interfaces };
+  return { code: output(".js"), map, interfaces };
 }
 
 /** An exception unpacks only the pages of origins that its stack refers to. */
@@ -84,20 +76,17 @@ function orExit(work) {
   }
 }
 
-const probe = await bundle({ stdin: { contents: PROBE }, format: "esm" });
-orExit(() => requireKnownLowering(probe.code));
-
 // The body of a function, so that entry.js decides when the modules are evaluated.
 const handler = await bundle({
   entryPoints: [process.argv[2]],
   format: "cjs",
   sourcemap: "external",
 });
-handler.code = orExit(() => correctLowering(handler.code));
 for (const warning of absentApis(handler.map)) console.error(warning);
 
 // Bundled apart, so that it is in the snapshot even when the handler's modules are not.
 const features = featuresOf(handler.code).map((module) => `import "./${module}";`);
+handler.code = orExit(() => lowerAsync(handler.code, "commonjs"));
 const binding = new URL("../node_modules/componentize-qjs/package.json", import.meta.url);
 const runtime = await bundle({
   stdin: {
@@ -110,8 +99,8 @@ const runtime = await bundle({
   tsconfigRaw: {},
 });
 const minified = await transform(
-  orExit(() => correctLowering(runtime.code)),
-  { target: LOWERING.target, minifyWhitespace: true, legalComments: "eof", lineLimit: 200 },
+  orExit(() => lowerAsync(runtime.code, "module")),
+  { target: TARGET, minifyWhitespace: true, legalComments: "eof", lineLimit: 200 },
 );
 
 // entry.js provides the interfaces of the kit itself.

@@ -1,6 +1,7 @@
 // Gives QuickJS the globals that every handler has. build/features.js lists the others.
 
 import { log } from "wasi:logging/logging@0.1.0-draft";
+import * as asyncRuntime from "./async-runtime.js";
 import { collate } from "./collation.js";
 import { queueMicrotask } from "./loop.js";
 import { Promise } from "./promise.js";
@@ -82,6 +83,9 @@ Array.fromAsync = (items, map = undefined, receiver = undefined) =>
     const step = () => void new Promise((next) => next(iterator.next())).then(take).catch(reject);
     step();
   });
+
+// build/lowering.js makes async functions call this.
+Object.defineProperty(globalThis, "oncue$async", { value: { ...asyncRuntime } });
 
 Object.assign(globalThis, {
   Promise,

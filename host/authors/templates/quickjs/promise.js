@@ -2,6 +2,17 @@
 
 import { queueMicrotask, scheduler, unhandled } from "./loop.js";
 
+const { withResolvers } = globalThis.Promise;
+
+/** Returns the class of the promises that `then` derives from `promise`. */
+const speciesOf = (promise) => promise.constructor?.[Symbol.species] ?? Promise;
+
+/**
+ * Calls `fulfilled` or `rejected` when `value` has settled, as `await` does. They must not throw.
+ * @type {(value: unknown, fulfilled: (it: any) => void, rejected: (it: any) => void) => void}
+ */
+export let wait;
+
 export class Promise {
   #state = "pending";
   #value;
@@ -9,6 +20,21 @@ export class Promise {
   /** The timer that its executor set, if it set just one, and the races that it runs in. */
   #timer;
   #races;
+
+  static {
+    const { resolve } = this;
+    wait = (value, fulfilled, rejected) => {
+      let promise;
+      try {
+        promise = resolve.call(this, value);
+      } catch (error) {
+        return rejected(error);
+      }
+      return promise.#subscribe(() =>
+        (promise.#state === "fulfilled" ? fulfilled : rejected)(promise.#value),
+      );
+    };
+  }
 
   constructor(executor) {
     if (typeof executor !== "function") throw new TypeError("a promise needs a function");
@@ -19,8 +45,8 @@ export class Promise {
 
   // oxlint-disable-next-line no-thenable -- this is a promise
   then(onFulfilled, onRejected) {
-    const { promise, resolve, reject } = Promise.withResolvers();
-    const react = () => {
+    const { promise, resolve, reject } = withResolvers.call(speciesOf(this));
+    this.#subscribe(() => {
       const isFulfilled = this.#state === "fulfilled";
       const callback = isFulfilled ? onFulfilled : onRejected;
       try {
@@ -29,16 +55,19 @@ export class Promise {
       } catch (error) {
         reject(error);
       }
-    };
-    unhandled.delete(this);
-    if (this.#state === "pending") this.#reactions.push(react);
-    else queueMicrotask(react);
+    });
     return promise;
   }
 
+  #subscribe(react) {
+    unhandled.delete(this);
+    if (this.#state === "pending") this.#reactions.push(react);
+    else queueMicrotask(react);
+  }
+
   static resolve(value) {
-    const isOne = value instanceof Promise && value.constructor === this;
-    return isOne ? value : new this((resolve) => resolve(value));
+    const isOne = Object(value) === value && #state in value && value.constructor === this;
+    return isOne ? value : super.resolve(value);
   }
 
   /** Tells the loop of time-outs, so that it does not wait for one that has lost. */

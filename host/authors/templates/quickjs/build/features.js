@@ -6,7 +6,7 @@
 const FEATURES = {
   // The last alternative is an empty async function, which packages use to find its constructor.
   "async-functions.js":
-    /Async(Generator)?(Function)?|constructor\.name|__async\w*(?=\(.*function\* \(\) \{\s*\})/,
+    /Async(Generator)?(Function)?|constructor\.name|async(?= .*\) (=> )?\{\s*\})/,
   "timers.ts": /set(Timeout|Interval)|clear(Timeout|Interval)|performance/,
   "random.ts": /random|crypto|getRandomValues|randomUUID/,
   "url.js": /URL|URLSearchParams/,

@@ -1,0 +1,8 @@
+// The kit's promise.js has no types of its own.
+
+export const Promise: PromiseConstructor;
+export function wait(
+  value: unknown,
+  fulfilled: (value: any) => void,
+  rejected: (reason: any) => void,
+): void;

@@ -1,0 +1,57 @@
+// Everything that the code from build/lowering.js calls. In the generator that holds the body of an
+// async function, each `await` is a `yield`.
+
+import { Promise, wait } from "./promise.js";
+
+export { Delegation, Loop, Yield, generate } from "./async-iteration.js";
+
+/**
+ * Calls an async function.
+ * @type {(receiver: unknown, values: unknown[], body: Function) => Promise<unknown>}
+ */
+export function call(receiver, values, body) {
+  const { promise, resolve, reject } = Promise.withResolvers();
+  /** @type {Generator} */
+  let generator;
+  /** @type {(method: "next" | "throw") => (input?: unknown) => void} */
+  const resume = (method) => (input) => {
+    let result;
+    try {
+      // The first step evaluates the parameters, whose errors also reject the promise.
+      generator ??= body.apply(receiver, values);
+      result = generator[method](input);
+    } catch (error) {
+      return reject(error);
+    }
+    return result.done ? resolve(result.value) : wait(result.value, fulfilled, rejected);
+  };
+  const [fulfilled, rejected] = [resume("next"), resume("throw")];
+  fulfilled();
+  return promise;
+}
+
+/**
+ * Returns the objects that stand for `super`: one for calls, and one for every other use.
+ * @param {() => unknown} receiver
+ * @param {(key: PropertyKey) => any} read
+ * @param {(key: PropertyKey, value: unknown) => void} write
+ */
+export function superOf(receiver, read, write) {
+  /** @type {ProxyHandler<object>} */
+  const properties = {
+    get: (_, key) => read(key),
+    set(_, key, value) {
+      write(key, value);
+      return true;
+    },
+  };
+  /** @type {ProxyHandler<object>} */
+  const methods = {
+    get(_, key) {
+      const method = read(key);
+      if (typeof method !== "function") return method;
+      return (/** @type {unknown[]} */ ...values) => Reflect.apply(method, receiver(), values);
+    },
+  };
+  return { properties: new Proxy({}, properties), methods: new Proxy({}, methods) };
+}
