@@ -31,6 +31,7 @@ fn passes(file: &str, project: &Project, database: &str) {
         .current_dir(in_repository("tests/fixtures/javascript"))
         .env("ONCUE", env!("CARGO_BIN_EXE_oncue"))
         .env("COMPONENT", &project.component)
+        .env("PROJECT", &project.folder)
         .env("DATABASE", database)
         .env("XDG_CACHE_HOME", project.folder.join("cache"))
         .output()
@@ -54,6 +55,12 @@ fn common_packages_work() {
     let project = build("sample-plugins/jobs/js", "jobs-js");
     passes("libraries.test.js", &project, "");
     passes("axios.test.js", &project, "");
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn the_build_reports_code_that_would_differ_from_node() {
+    passes("bundling.test.js", &web_apis(), "");
 }
 
 #[test]

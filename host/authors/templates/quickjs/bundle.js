@@ -4,9 +4,11 @@
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { SourceMap } from "node:module";
 import { build, formatMessages, transform } from "esbuild";
+import { differences } from "./build/differences.js";
 import { featuresOf } from "./build/features.js";
 import { lowerAsync } from "./build/lowering.js";
 import { kitModules } from "./build/modules.js";
+import { restoreNames } from "./build/names.js";
 import { absentApis, explain } from "./build/unsupported.js";
 
 const TARGET = "es2022";
@@ -16,7 +18,7 @@ async function print(messages, kind) {
   for (const text of await formatMessages(messages, { kind, color })) console.error(text.trimEnd());
 }
 
-/** Returns the code, its source map, and the interfaces of the host that it imports. */
+/** Returns the code, its source map, its input files, and the host interfaces that it imports. */
 async function bundle(options) {
   const { outputFiles, metafile, warnings } = await build({
     outfile: "bundle.js",
@@ -24,10 +26,11 @@ async function bundle(options) {
     platform: "browser",
     plugins: [kitModules],
     target: TARGET,
+    keepNames: true,
     // The engine's `import()` uses the engine's own promises, which are never run.
     supported: { "dynamic-import": false },
     logLevel: "silent",
-    logOverride: { "import-is-undefined": "error" },
+    logOverride: { "import-is-undefined": "error", "suspicious-define": "silent" },
     metafile: true,
     write: false,
     ...options,
@@ -43,7 +46,7 @@ async function bundle(options) {
   const imports = new Set(metafile.outputs["bundle.js"].imports.map(({ path }) => path));
   const interfaces = [...imports].filter((name) => /^(oncue|wasi|stub):/.test(name));
   const map = options.sourcemap && JSON.parse(output(".map"));
-  return { code: output(".js"), map, interfaces };
+  return { code: output(".js"), map, inputs: metafile.inputs, interfaces };
 }
 
 /** An exception unpacks only the pages of origins that its stack refers to. */
@@ -80,13 +83,23 @@ function orExit(work) {
 const handler = await bundle({
   entryPoints: [process.argv[2]],
   format: "cjs",
+  define: {
+    // For browsers, esbuild would otherwise replace the variable with "development".
+    "process.env.NODE_ENV": "undefined",
+    // These apply only to ES modules, which would otherwise see the parameters of `evaluate`.
+    module: "oncue$module",
+    exports: "oncue$exports",
+  },
   sourcemap: "external",
 });
 for (const warning of absentApis(handler.map)) console.error(warning);
+const { errors, warnings } = orExit(() => differences(handler));
+for (const message of [...warnings, ...errors]) console.error(message);
+if (errors.length > 0) process.exit(1);
 
 // Bundled apart, so that it is in the snapshot even when the handler's modules are not.
 const features = featuresOf(handler.code).map((module) => `import "./${module}";`);
-handler.code = orExit(() => lowerAsync(handler.code, "commonjs"));
+handler.code = orExit(() => lowerAsync(restoreNames(handler.code, "commonjs"), "commonjs"));
 const binding = new URL("../node_modules/componentize-qjs/package.json", import.meta.url);
 const runtime = await bundle({
   stdin: {
@@ -99,7 +112,7 @@ const runtime = await bundle({
   tsconfigRaw: {},
 });
 const minified = await transform(
-  orExit(() => lowerAsync(runtime.code, "module")),
+  orExit(() => lowerAsync(restoreNames(runtime.code, "module"), "module")),
   { target: TARGET, minifyWhitespace: true, legalComments: "eof", lineLimit: 200 },
 );
 
