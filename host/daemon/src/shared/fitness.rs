@@ -1,8 +1,8 @@
 //! Finds out whether this host would serve properly as the owner.
 //!
 //! A host is unfit if most others cannot reach it, if it lacks a secret or a plugin file that
-//! another host has, or if it cannot write its tokens. A follower is also unfit if it cannot
-//! synchronise the plugins that another host can. A secret or file that all hosts lack makes none
+//! another host has, or if it cannot write its tokens. A host is also unfit if it cannot
+//! synchronise the plugins that another host has. A secret or file that all hosts lack makes none
 //! of them unfit, because no handover would help.
 
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ pub(super) const LOST_FILES: &str = "plugin-files-lost";
 /// The host status key for the error that keeps a host from synchronising its plugin files.
 pub(super) const SYNC_FAILURE: &str = "plugin-sync-failure";
 
-/// How long a follower may fail to synchronise its plugin files before it counts as unfit, as a
+/// How long a host may fail to synchronise its plugin files before it counts as unfit, as a
 /// multiple of the store's lease duration.
 const UNSYNCED_LEASES: u32 = 2;
 
@@ -157,16 +157,12 @@ impl Fitness {
         let mut own = self.member.report();
         let tokens = own.notes.remove(TOKENS_FILE);
         let file = missing_file(&own, &others);
-        let is_owner = roster.state.lease.nonce == self.member.nonce();
-        // The owner keeps its loaded plugins, so this failure is no reason for a handover.
-        let failure = own.notes.remove(SYNC_FAILURE).filter(|_| !is_owner);
-        let unsynced = self.unsynced(failure, &others);
+        let unsynced = self.unsynced(own.notes.remove(SYNC_FAILURE), &others);
         unreached.or(secret).or(tokens).or(file).or(unsynced)
     }
 
     fn unsynced(&mut self, failure: Option<String>, others: &[&HostReport]) -> Option<String> {
-        let problem = format!("{UNSHARED}plugins");
-        let is_synced_elsewhere = others.iter().any(|it| !it.notes.contains_key(&problem));
+        let is_synced_elsewhere = others.iter().any(|it| !it.notes.contains_key(SYNC_FAILURE));
         let Some(why) = failure.filter(|_| is_synced_elsewhere) else {
             self.unsynced_since = None;
             return None;

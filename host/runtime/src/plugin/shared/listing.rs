@@ -49,8 +49,8 @@ pub trait FileStore: Send {
     /// Publishes this host's synchronisation problem to the other hosts. `None` clears it.
     fn report(&mut self, trouble: Option<String>);
 
-    /// Publishes the error that ended the latest synchronisation. `None` clears it. A host cannot
-    /// load plugins as the owner until a synchronisation succeeds.
+    /// Publishes the synchronisation error that keeps this host from loading plugins as the owner.
+    /// `None` clears it.
     fn report_failure(&mut self, error: Option<String>);
 
     /// Publishes the digests of the files that this host lacks and cannot download, so that other

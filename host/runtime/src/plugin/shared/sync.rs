@@ -88,6 +88,7 @@ impl Synchronizer {
     pub(super) fn run(mut self) {
         let shared = self.shared.clone();
         let (mut logged, mut retried) = (BTreeSet::new(), Instant::now());
+        let mut loaded_term = None;
         let mut state = shared.state.lock();
         while !state.is_stopped {
             let (asked, term) = (state.asked, state.catalog.as_ref().map(|_| state.terms));
@@ -107,7 +108,12 @@ impl Synchronizer {
                 .difference(&logged)
                 .for_each(|text| warn!("{text}"));
             self.store.report(problems.first().cloned());
-            self.store.report_failure(error.map(ToString::to_string));
+            if done.is_ok() {
+                loaded_term = term;
+            }
+            // An owner keeps the plugins that it has loaded, so a later failure does not stop it.
+            let failure = error.filter(|_| term.is_none() || term != loaded_term);
+            self.store.report_failure(failure.map(ToString::to_string));
             let digests: Vec<_> = self.lost.iter().map(Digest::as_str).collect();
             self.store.report_lost(&digests);
             logged = problems;
