@@ -61,10 +61,9 @@ fn warn_of_second_failures(context: &Context, from: &QueueName) {
         answer.unwrap_or_default()
     };
     let source = view(from.as_str());
-    let Some(backout) = backout_queue(&source).filter(|it| *it != from.as_str()) else {
-        return;
-    };
-    if at(&view(backout), "failures.dead-letters").as_u64() > Some(0) {
+    let fallback = QueueName::dead_letter();
+    let backout = backout_queue(&source).unwrap_or(fallback.as_str());
+    if backout != from.as_str() && at(&view(backout), "failures.dead-letters").as_u64() > Some(0) {
         context.screen.warn_incomplete(&format!(
             "--from {from} omits any dead letter that failed again on the backout queue \
              \"{backout}\"; select the messages that failed there with --from {backout}"
