@@ -157,6 +157,32 @@ pub struct Tally {
     returned_groups: BTreeSet<u64>,
 }
 
+/// How far a rollout had come at one point in time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// The number of messages that the current plugin version has handled.
+    pub current: u64,
+    /// The number of calls to the new plugin version.
+    pub next: u64,
+    /// The value of [`Tally::time`].
+    pub time: Millis,
+}
+
+impl Progress {
+    /// Returns whether the new plugin version has had no message since `earlier`, although the
+    /// current version has had many and `rollout.time` has passed. This happens if the share
+    /// selects none of the message groups. `policy` must have been in effect since `earlier`.
+    #[must_use]
+    pub fn is_stalled(self, earlier: Self, policy: &Policy) -> bool {
+        let handled = self.current.saturating_sub(earlier.current);
+        let passed = self.time.saturating_sub(earlier.time);
+        self.next == earlier.next
+            && handled.saturating_mul(u64::from(policy.share)) / 100 >= STALLED_AFTER_MESSAGES
+            && policy.messages > 0
+            && policy.time.is_some_and(|time| passed >= time)
+    }
+}
+
 /// The decision about a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -240,15 +266,14 @@ impl Tally {
         })
     }
 
-    /// Returns whether the new plugin version has had no message for `rollout.time`, although the
-    /// current version has had many. This happens if the share selects none of the message groups.
+    /// Returns the counters by which [`Progress::is_stalled`] compares two points in time.
     #[must_use]
-    pub fn is_stalled(&self, policy: &Policy) -> bool {
-        let expected = self.current.handled.saturating_mul(u64::from(policy.share)) / 100;
-        self.next.count() == 0
-            && expected >= STALLED_AFTER_MESSAGES
-            && policy.messages > 0
-            && policy.time.is_some_and(|time| self.time >= time)
+    pub fn progress(&self) -> Progress {
+        Progress {
+            current: self.current.handled,
+            next: self.next.count(),
+            time: self.time,
+        }
     }
 
     /// Returns whether the new plugin version fails significantly more often than the old one,

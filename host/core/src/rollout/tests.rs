@@ -122,17 +122,23 @@ fn a_rollback_reports_the_other_calls_of_the_current_version() {
 
 #[test]
 fn only_a_busy_automatic_rollout_without_messages_for_the_next_version_is_stalled() {
-    let is_stalled = |current, next, share, time| {
-        let mut tally = Tally {
-            time: 1000,
-            ..Tally::default()
+    let is_stalled = |current: u64, next: u64, share, time| {
+        let earlier = Progress {
+            current: 500,
+            next: 5,
+            time: 3000,
         };
-        (tally.current.handled, tally.next.handled) = (current, next);
-        tally.is_stalled(&Policy {
+        let now = Progress {
+            current: 500 + current,
+            next: 5 + next,
+            time: 4000,
+        };
+        let policy = Policy {
             share,
             time,
             ..Policy::default()
-        })
+        };
+        now.is_stalled(earlier, &policy)
     };
     assert!(is_stalled(200, 0, 10, Some(1000)));
     assert!(!is_stalled(199, 0, 10, Some(1000)));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use oncue_core::alarm::Alarm;
 use oncue_core::names::{PluginName, ProcessName};
 use oncue_core::process_table::ProcessTable;
-use oncue_core::rollout::Verdict;
+use oncue_core::rollout::{Progress, Verdict};
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -45,8 +45,8 @@ pub(super) fn check_rollouts(cx: &mut Context, now: Timestamp) {
     for plugin in before.symmetric_difference(&stalled) {
         let detail = stalled.contains(plugin).then(|| {
             format!(
-                "the rollout of plugin \"{plugin}\" is stalled, because the current version has \
-                 received all messages and the new version none"
+                "the rollout of plugin \"{plugin}\" is stalled, because the current version \
+                 receives all messages and the new version none"
             )
         });
         let subject = Subject::Plugin(plugin.clone());
@@ -69,6 +69,8 @@ struct Entry {
     /// A regression is a message that failed on the new version but succeeded on the old one. A
     /// rollout is decided once the new version is to be promoted or withdrawn.
     reported: (u64, bool),
+    /// The rollout's progress when the new version last got a message, or the share last changed.
+    last_advance: Progress,
 }
 
 impl Entry {
@@ -87,12 +89,17 @@ impl Entry {
             judged: ran,
             report_due: ran + REPORT_PERIOD,
             reported: (next.tally.regressions, false),
+            // A rollout that has never advanced is still stalled after a restart.
+            last_advance: Some(next.tally.progress())
+                .filter(|it| it.next > 0)
+                .unwrap_or_default(),
         }
     }
 
     fn is_stalled(&self) -> bool {
         let status = self.rollout.status.lock();
-        status.tally.is_stalled(&status.policy)
+        let progress = status.tally.progress();
+        progress.is_stalled(self.last_advance, &status.policy)
     }
 
     fn view(&self) -> RolloutView {
@@ -169,6 +176,9 @@ impl Rollouts {
             if status.share() > 0 {
                 status.tally.time += passed;
             }
+            if status.tally.next.count() != entry.last_advance.next {
+                entry.last_advance = status.tally.progress();
+            }
             let verdict = status.judge();
             let news = (
                 status.tally.regressions,
@@ -209,6 +219,7 @@ impl Rollouts {
             };
             let is_same = |entry: &Entry| entry.rollout.next == version_of(current, next);
             let known = before.remove(plugin).filter(is_same);
+            let is_known = known.is_some();
             let mut entry = known.unwrap_or_else(|| {
                 tracing::info!(%plugin, current = current.digest, next = next.digest, "rollout");
                 Entry::new(current, next, ran)
@@ -219,7 +230,12 @@ impl Rollouts {
             if entry.obstacle.is_some() {
                 policy.share = 0;
             }
-            entry.rollout.status.lock().policy = policy;
+            let mut status = entry.rollout.status.lock();
+            if is_known && status.policy.share != policy.share {
+                entry.last_advance = status.tally.progress();
+            }
+            status.policy = policy;
+            drop(status);
             self.all.insert(plugin.clone(), entry);
         }
     }

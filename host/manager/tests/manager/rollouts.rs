@@ -228,8 +228,13 @@ fn a_rollout_whose_share_selects_no_group_raises_an_alarm() {
     run(&mut rig, &[body.as_str(); 40], |_, _| CallEnd::Ok);
     rig.advance(2000);
     assert_eq!(rig.queue("in").alarms, ["rollout-stalled"]);
+    // The earlier messages say nothing about the new share.
     rig.process("p", &[("rollout.share", "100")]);
-    run(&mut rig, &[body.as_str()], |_, _| CallEnd::Ok);
     rig.advance(2000);
     assert!(rig.alarm("rollout-stalled").is_none());
+    run(&mut rig, &[body.as_str()], |_, _| CallEnd::Ok);
+    rig.process("p", &[("rollout.share", "50")]);
+    run(&mut rig, &[body.as_str(); 40], |_, _| CallEnd::Ok);
+    rig.advance(2000);
+    assert_eq!(rig.queue("in").alarms, ["rollout-stalled"]);
 }
