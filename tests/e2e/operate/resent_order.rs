@@ -144,6 +144,39 @@ fn a_dead_letter_that_failed_again_holds_back_its_group() {
 }
 
 #[test]
+fn a_dead_letter_holds_back_its_group_on_the_middle_queue_of_a_backout_chain() {
+    let (_home, host) = with_queues();
+    done(
+        &host,
+        &[
+            "queue",
+            "define",
+            "s",
+            "trigger=none",
+            "backout-threshold=1",
+        ],
+    );
+    done(&host, &["queue", "alter", "q", "backout-queue=r"]);
+    done(&host, &["queue", "alter", "r", "backout-queue=s"]);
+    for (body, queues) in [("1", &["q", "r", "s"][..]), ("2", &["q", "r"][..])] {
+        done(&host, &["put", "q", body, "--group", "g"]);
+        for queue in queues {
+            settle_next(&host, queue, "nack");
+        }
+    }
+    for _ in 0..2 {
+        let (code, _, talk) = oncue(&host, &["dlq", "redrive", "--from", "r"]);
+        assert_eq!((code, host.depth("r")), (4, 0), "{talk}");
+        // The first time, this moves message 1 to `s`, where it is a dead letter of `q`.
+        oncue(&host, &["dlq", "redrive", "--from", "s"]);
+    }
+    done(&host, &["dlq", "redrive", "--from", "q"]);
+    done(&host, &["dlq", "redrive", "--from", "r"]);
+    assert_eq!(host.bodies("q"), ["1"]);
+    assert_eq!(host.bodies("r"), ["2"]);
+}
+
+#[test]
 fn from_warns_that_it_omits_a_dead_letter_that_failed_again() {
     let (_home, host) = with_queues();
     done(&host, &["queue", "alter", "q", "backout-queue=r"]);

@@ -53,21 +53,30 @@ pub(super) fn find(
     Ok(holders)
 }
 
-/// Warns if messages have failed on the backout queue of `from`. `--from` matches only the latest
-/// failure, because a redrive undoes only that failure.
+/// Warns if messages have failed on the chain of backout queues that follows `from`. `--from`
+/// matches only the latest failure, because a redrive undoes only that failure.
 fn warn_of_second_failures(context: &Context, from: &QueueName) {
     let view = |name: &str| {
         let answer = context.client.ask(Request::get(&["queues", name]));
         answer.unwrap_or_default()
     };
-    let source = view(from.as_str());
     let fallback = QueueName::dead_letter();
-    let backout = backout_queue(&source).unwrap_or(fallback.as_str());
-    if backout != from.as_str() && at(&view(backout), "failures.dead-letters").as_u64() > Some(0) {
-        context.screen.warn_incomplete(&format!(
-            "--from {from} omits any dead letter that failed again on the backout queue \
-             \"{backout}\"; select the messages that failed there with --from {backout}"
-        ));
+    let (mut source, mut seen) = (view(from.as_str()), vec![from.to_string()]);
+    loop {
+        let backout = backout_queue(&source)
+            .unwrap_or(fallback.as_str())
+            .to_owned();
+        if seen.contains(&backout) {
+            return;
+        }
+        source = view(&backout);
+        if at(&source, "failures.dead-letters").as_u64() > Some(0) {
+            context.screen.warn_incomplete(&format!(
+                "--from {from} omits any dead letter that failed again on the backout queue \
+                 \"{backout}\"; select the messages that failed there with --from {backout}"
+            ));
+        }
+        seen.push(backout);
     }
 }
 

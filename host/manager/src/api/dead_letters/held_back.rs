@@ -9,31 +9,45 @@ use oncue_store::Browsed;
 
 use super::DeadLetterFilter;
 use super::selection::{MessageGroup, Selection, first_group_of, group_of};
+use super::skips::has_place_in_group;
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
 use crate::contract::error::ApiError;
 use crate::queues::damage::check_complete;
 
 /// Returns the message groups in which a dead letter must go before those with higher ids.
-/// `is_selected` says whether the redrive will move this dead letter.
+/// `is_selected` says whether the redrive will move this dead letter. `between` returns the backout
+/// queues that lead from a queue to the one that holds the dead letter.
 fn blocked_groups(
     browsed: &Browsed,
     filter: &DeadLetterFilter,
     is_selected: bool,
-) -> [Option<MessageGroup>; 2] {
+    between: impl FnOnce(&QueueName) -> Vec<QueueName>,
+) -> Vec<MessageGroup> {
     let message = &browsed.message;
     let record = message.dead_letter.as_deref();
     let Some(record) = record.filter(|it| !filter.skips(it)) else {
-        return [None, None];
+        return Vec::new();
     };
     let is_due = !is_selected && filter.wants(browsed) && filter.frees(record);
     // A message that failed again returns only to its backout queue, so it blocks its first group
     // even if it is selected. Filters describe the latest failure, so they cannot rule it out.
     let is_named = filter.ids.is_empty() || filter.ids.contains(&message.header.id);
-    [
-        group_of(message, record).filter(|_| is_due),
-        first_group_of(message, record).filter(|_| is_named),
-    ]
+    let mut groups = Vec::from_iter(group_of(message, record).filter(|_| is_due));
+    groups.extend(first_group_of(message, record).filter(|_| is_named));
+    // A record names only the first and the latest failure. The message may also have failed on the
+    // queues in between, and may reach them again after it has returned to its first queue.
+    let first = record.first.as_deref().unwrap_or(record);
+    if let Some((origin, name)) = group_of(message, first)
+        && is_named
+        && has_place_in_group(message, first)
+    {
+        let passed = between(&origin)
+            .into_iter()
+            .filter(|it| *it != record.queue);
+        groups.extend(passed.map(|queue| (queue, name.clone())));
+    }
+    groups
 }
 
 impl DeadLetters<'_> {
@@ -71,8 +85,8 @@ impl DeadLetters<'_> {
                 for browsed in &page.messages {
                     let sequence = browsed.message.header.id.sequence;
                     let is_selected = is_own && selection.oldest.contains_key(&sequence);
-                    let blocked = blocked_groups(browsed, &filter, is_selected);
-                    for group in blocked.into_iter().flatten() {
+                    let between = |origin: &QueueName| self.backout_queues_between(origin, holder);
+                    for group in blocked_groups(browsed, &filter, is_selected, between) {
                         if groups.contains(&group) {
                             let known = oldest.entry(group).or_insert(sequence);
                             *known = sequence.min(*known);
@@ -87,6 +101,19 @@ impl DeadLetters<'_> {
             }
         }
         Ok(oldest)
+    }
+
+    /// Returns the chain of backout queues that follows `origin`, up to but excluding `holder`.
+    fn backout_queues_between(self, origin: &QueueName, holder: &QueueName) -> Vec<QueueName> {
+        let mut chain = Vec::new();
+        while let Some(next) = self.backout_queue(chain.last().unwrap_or(origin))
+            && next != *holder
+            && next != *origin
+            && !chain.contains(&next)
+        {
+            chain.push(next);
+        }
+        chain
     }
 
     /// Returns `queue`, the dead-letter queue and the backout queues, except those that are empty.

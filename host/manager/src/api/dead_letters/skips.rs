@@ -100,8 +100,8 @@ impl SkipReason {
                  of its group, or it changed during the redrive. Repeat the redrive later"
             }
             Self::QueueMissing => {
-                "the original queue does not exist or has no channel; define the queue or its \
-                 channel, then repeat the redrive"
+                "the queue on which the message last failed does not exist or has no channel; find \
+                 its name with oncue dlq list, define it or its channel, and repeat the redrive"
             }
             Self::QueueClearing => {
                 "the original queue is being cleared or deleted; repeat the redrive later"
