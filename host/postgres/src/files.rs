@@ -216,6 +216,13 @@ impl Files {
         Ok(rows.first().map(|row| row.get(0)))
     }
 
+    /// Returns the same as [`Self::fact`], but as bytes, so that a damaged value is not an error.
+    pub fn raw_fact(&mut self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        let sql = "SELECT body FROM documents WHERE name = $1";
+        let rows = self.session.query(sql, &[&name])?;
+        Ok(rows.first().map(|row| row.get(0)))
+    }
+
     /// Records a named piece of metadata about the store. An existing value is only replaced if
     /// `overwrites` is set.
     pub fn record_fact(&mut self, name: &str, text: &str, overwrites: bool) -> io::Result<()> {

@@ -84,6 +84,30 @@ fn an_outdated_host_does_not_restore_a_revoked_token_to_an_emptied_list() {
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_damaged_copy_of_the_revocations_is_written_again() {
+    let database = Database::start();
+    let ([home], [a]) = start(&database.url(), &STEADY);
+    let [_, _, gone] = ["kept", "old", "gone"].map(|name| token(&home, &[name, "--role", "admin"]));
+    assert_eq!(revoke(&home, "old").0, 0);
+    let row = "name = 'tokens-required'";
+    let length = || {
+        database.psql(&format!(
+            "SELECT length(body) FROM oncue.documents WHERE {row}"
+        ))
+    };
+    until("the copy", || length() == "16");
+    database.psql(&format!(
+        "UPDATE oncue.documents SET body = set_bit(body, 7, 1) WHERE {row}"
+    ));
+    assert_eq!(revoke(&home, "gone").0, 0);
+    assert_eq!(status(&a, &gone), 401);
+    until("both revocations to be copied", || length() == "33");
+    let fresh = Dirs::new();
+    let _b = join(&fresh, &database.url(), "b", &STEADY);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_new_host_receives_plugin_files_whose_rows_were_deleted() {
     let database = Database::start();
     let ([home], [a]) = start(&database.url(), &STEADY);

@@ -233,8 +233,8 @@ impl Exchange {
     fn read(&mut self) -> io::Result<()> {
         if let Some((revision, body)) = self.files.read(NAME, &self.revision)? {
             let mut set = parse(&body)?;
-            let marker = self.files.fact(MARKER)?;
-            self.is_marked = marker.is_some_and(|text| apply_marker(&mut set, &text));
+            let marker = self.files.raw_fact(MARKER)?;
+            self.is_marked = marker.is_some_and(|body| apply_marker(&mut set, &body));
             (self.set, self.revision, self.merged) = (set, revision, None);
         }
         if self.set.is_required() && !self.is_marked {
@@ -260,10 +260,13 @@ impl Exchange {
     }
 }
 
-/// Makes `set` require authentication, and adds the revocations in `text`, the body of the
-/// [`MARKER`]. Returns whether `text` has all of the set's revocations.
-fn apply_marker(set: &mut TokenSet, text: &str) -> bool {
-    let copied: BTreeSet<String> = text.lines().map(str::to_owned).collect();
+/// Makes `set` require authentication, and adds the revocations in `body`, the body of the
+/// [`MARKER`]. Returns whether `body` has all of the set's revocations.
+fn apply_marker(set: &mut TokenSet, body: &[u8]) -> bool {
+    // A damaged line is skipped. The caller then writes the copy again.
+    let is_intact = |line: &&str| line.bytes().all(|it| it.is_ascii_hexdigit());
+    let text = String::from_utf8_lossy(body);
+    let copied: BTreeSet<String> = text.lines().filter(is_intact).map(str::to_owned).collect();
     let is_complete = set.revoked().is_subset(&copied);
     set.require();
     set.add_revoked(copied);
