@@ -54,18 +54,15 @@ struct Repairable {
     body: Vec<u8>,
     /// The SHA-256 digest of `body`, as computed by the database.
     digest: Vec<u8>,
-    /// The number of polls since the digest last matched, or `None` if only lengths are compared.
-    unverified_polls: Option<usize>,
+    /// The number of polls since the digest last matched.
+    unverified_polls: usize,
 }
 
 impl Repairable {
     /// Counts a poll, and returns whether that poll should compare the digest.
     fn count_poll(&mut self) -> bool {
-        let Some(polls) = &mut self.unverified_polls else {
-            return false;
-        };
-        *polls = polls.saturating_add(1);
-        *polls >= self.body.len().div_ceil(HASHED_PER_POLL)
+        self.unverified_polls = self.unverified_polls.saturating_add(1);
+        self.unverified_polls >= self.body.len().div_ceil(HASHED_PER_POLL)
     }
 }
 
@@ -78,7 +75,7 @@ impl Files {
         }
     }
 
-    /// Creates a client whose [`Self::read`] writes the document `name` again if its length has
+    /// Creates a client whose [`Self::read`] writes the document `name` again if its body has
     /// changed without a new revision. No host makes such a change, so the body is damaged.
     ///
     /// The caller must pass a revision as `known` only if the body of that revision was valid.
@@ -91,19 +88,9 @@ impl Files {
                 revision: String::new(),
                 body: Vec::new(),
                 digest: Vec::new(),
-                unverified_polls: None,
+                unverified_polls: 0,
             }),
         }
-    }
-
-    /// Creates a client like [`Self::repairing`] that also repairs damage that keeps the length.
-    #[must_use]
-    pub fn verifying(database: &Postgres, name: &'static str) -> Self {
-        let mut files = Self::repairing(database, name);
-        if let Some(copy) = &mut files.repairable {
-            copy.unverified_polls = Some(0);
-        }
-        files
     }
 
     /// Returns the revision and body of the document `name`, or `None` if it has not changed since
@@ -155,7 +142,7 @@ impl Files {
             _ if stored != length => format!("{stored} bytes instead of {length}"),
             Some(digest) if digest != copy.digest.as_slice() => "its contents changed".to_owned(),
             Some(_) => {
-                copy.unverified_polls = Some(0);
+                copy.unverified_polls = 0;
                 return Ok(None);
             }
             None => return Ok(None),

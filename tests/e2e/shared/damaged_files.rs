@@ -108,6 +108,25 @@ fn a_damaged_copy_of_the_revocations_is_written_again() {
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_running_host_repairs_a_plugin_list_that_keeps_its_length() {
+    let database = Database::start();
+    let ([home], [a]) = start(&database.url(), &STEADY);
+    a.define_plain("echo.out");
+    home.write("p.toml", MANIFEST);
+    home.write("p.wasm", version(1));
+    serves(&a, "p", &version(1));
+    let text = "convert_from(body, 'UTF8')";
+    let damaged = database.psql(&format!(
+        "UPDATE oncue.documents SET body = convert_to(replace({text}, 'p.wasm', 'q.wasm'), 'UTF8')
+         WHERE name = 'plugins' RETURNING {text}"
+    ));
+    assert!(damaged.contains("q.wasm"), "{damaged}");
+    let query = format!("SELECT {text} FROM oncue.documents WHERE name = 'plugins'");
+    until("the repair", || !database.psql(&query).contains("q.wasm"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_new_host_receives_plugin_files_whose_rows_were_deleted() {
     let database = Database::start();
     let ([home], [a]) = start(&database.url(), &STEADY);

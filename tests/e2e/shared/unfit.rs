@@ -95,8 +95,8 @@ fn a_host_that_cannot_read_the_plugin_list_is_unfit_until_the_list_is_rebuilt() 
             "UPDATE oncue.documents SET {columns} WHERE name = 'plugins'"
         ));
     };
-    // The owner does not notice damage that changes neither the revision nor the length.
-    let garble = "body = overlay(body placing 'x' from 1)";
+    // The owner repairs only damage that keeps the revision.
+    let garble = "revision = DEFAULT, body = overlay(body placing 'x' from 1)";
     until("the owner's list", || {
         let sql = "SELECT length(body) > 0 FROM oncue.documents WHERE name = 'plugins'";
         database.psql(sql) == "t"

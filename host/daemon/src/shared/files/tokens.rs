@@ -89,7 +89,7 @@ impl SharedTokens {
     pub(crate) async fn fetch(database: &Postgres, data: &Path) -> Result<Self, Failure> {
         let tokens = Self(Arc::new(Mutex::new(Exchange {
             path: Tokens::path(data),
-            files: Files::verifying(database, NAME),
+            files: Files::repairing(database, NAME),
             revision: String::new(),
             set: TokenSet::default(),
             is_marked: false,
