@@ -5,7 +5,7 @@
 //! comes first because it is cheap and gives better messages.
 
 use oncue_core::code::Code;
-use oncue_core::definition::{Style, nearest};
+use oncue_core::definition::{ProcessAttributes, Style, nearest};
 
 use super::bounds::MAX_LISTED;
 use super::introspect::{Export, ExportKind, Import, Interfaces};
@@ -26,6 +26,8 @@ pub(crate) struct DetectedStyle {
     pub(crate) warning: Option<String>,
     /// A warning if the host cannot guard against known defects of the component's toolchain.
     pub(crate) unguarded: Option<String>,
+    /// A warning if the component lacks the imports to use one of its grants.
+    pub(crate) unused_grant: Option<String>,
 }
 
 impl DetectedStyle {
@@ -34,9 +36,31 @@ impl DetectedStyle {
         self.warning
             .iter()
             .chain(&self.unguarded)
+            .chain(&self.unused_grant)
             .cloned()
             .collect()
     }
+}
+
+/// Detects the style as [`detect_style`] does, and compares the grants with the imports.
+///
+/// # Errors
+/// Fails if [`detect_style`] fails.
+pub(crate) fn detect_for(
+    interfaces: &Interfaces,
+    attributes: &ProcessAttributes,
+    file: &str,
+) -> Result<DetectedStyle, Refusal> {
+    let mut detected = detect_style(interfaces, attributes.style, file)?;
+    let is_socket = |import: &Import| import.name.starts_with("wasi:sockets/");
+    if !attributes.grants.sockets.is_empty() && !interfaces.imports.iter().any(is_socket) {
+        detected.unused_grant = Some(format!(
+            "\"{file}\" imports no wasi:sockets interface, so grants.sockets has no effect on its \
+             network access and it cannot connect to a server; use a library that imports \
+             wasi:sockets (Go's package net does not), or remove the grant"
+        ));
+    }
+    Ok(detected)
 }
 
 /// Determines which kind of handler to call in a component, based on its exports.
@@ -85,6 +109,7 @@ pub(crate) fn detect_style(
         why: format!("exports {}", by.full()),
         warning: is_chosen_of_several.then(|| several(&fits, file)),
         unguarded: (interfaces.unguarded.as_ref()).map(|text| format!("\"{file}\" {text}")),
+        unused_grant: None,
     })
 }
 

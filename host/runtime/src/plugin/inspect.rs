@@ -170,7 +170,7 @@ pub fn inspect(
     let candidate = candidate.and_then(|found| found.candidate(file));
     let definitions = inspection.manifest(path, candidate);
     let attributes = attributes(&definitions);
-    let detected = detect::detect_style(&interfaces, attributes.style, file);
+    let detected = detect::detect_for(&interfaces, &attributes, file);
     match &detected {
         Ok(detected) => {
             inspection.style = Some(detected.style.to_string());

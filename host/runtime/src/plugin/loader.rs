@@ -142,8 +142,8 @@ impl Loader {
     ) -> Result<Prepared, CheckError> {
         let component = self.component(bytes, digest, file)?;
         let interfaces = self.interfaces(&component, digest, file)?;
-        let detected = detect::detect_style(&interfaces, attributes.style, file)
-            .map_err(CheckError::Refused)?;
+        let detected =
+            detect::detect_for(&interfaces, attributes, file).map_err(CheckError::Refused)?;
         let (loaded, compile_time) = match known {
             Some(loaded) => (loaded, None),
             None => self.load(&component, digest, file)?,

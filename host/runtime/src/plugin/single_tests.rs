@@ -63,6 +63,18 @@ fn a_component_has_the_manifest_beside_it_or_defaults() {
 }
 
 #[test]
+fn a_socket_grant_without_a_socket_import_gets_a_warning() {
+    let warns = |manifest: &str| {
+        let folder = folder(Some(manifest));
+        let (loaded, _) = load(&folder.path().join("greet.wasm"), None, None);
+        let warnings = loaded.expect("it loads").warnings.concat();
+        warnings.contains("grants.sockets has no effect")
+    };
+    assert!(warns("[process.grants]\nsockets = [\"127.0.0.1:6379\"]\n"));
+    assert!(!warns("[queue.hello]\n"));
+}
+
+#[test]
 fn every_fault_is_named_at_once() {
     let folder = folder(Some("[process]\nfuel = \"many\"\nmemory = \"none\"\n"));
     fs::write(folder.path().join("greet.wasm"), "no component").expect("written");
