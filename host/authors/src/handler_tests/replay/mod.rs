@@ -223,8 +223,8 @@ fn confirm_fix(
         |seed| {
             screen.progress(|| {
                 format!(
-                    "replaying with random seed {seed}, to check that the \
-                success was not due to chance"
+                    "replaying with random seed {seed} and a shifted clock, to check that the \
+                     success was not due to chance"
                 )
             });
             attempt(bench, seeds::reseeded(tried, seed))
@@ -235,7 +235,7 @@ fn confirm_fix(
     screen.end_progress();
     let count = confirmed.map_err(|doubt| doubt.to_string())?;
     Ok(Some(format!(
-        "this version also succeeds with {count} other random seeds"
+        "this version also succeeds with {count} other random seeds and clock offsets"
     )))
 }
 

@@ -1,11 +1,13 @@
 //! Determines the verdict of a replay, and formats it as text or JSON.
 
+use std::collections::BTreeSet;
+
 use anyhow::Context as _;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_manager::contract::recording::{Answer, Call, Recording};
-use oncue_manager::contract::replay::{AlteredInput, ReplayEnd, Replayed};
+use oncue_manager::contract::replay::{AlteredInput, RefusedPut, ReplayEnd, Replayed};
 use oncue_manager::contract::task::{TaskCost, TaskId};
 use oncue_runtime::plugin::SinglePlugin;
 use oncue_terminal::exit::Failure;
@@ -94,6 +96,9 @@ impl Report {
         let mut notes = caveats(recorded, is_changed);
         if matches!(verdict, Verdict::Inconclusive | Verdict::OtherEnd) {
             notes.extend(altered.iter().map(ToString::to_string));
+        }
+        if outcome == Some(Outcome::Committed) {
+            notes.extend(dropped_put_notes(&replayed.refused_puts));
         }
         // A change that relies on a key's expiry fails in a replay even if it works on a host.
         let expiry = AlteredInput::StateExpiry;
@@ -281,6 +286,21 @@ impl End {
     }
 }
 
+/// Returns a note for each destination that refused a message of a handler that then succeeded.
+///
+/// The notes are conditional, because a replay cannot tell whether a later put replaces the
+/// refused message.
+fn dropped_put_notes(refused: &[RefusedPut]) -> BTreeSet<String> {
+    let note = |RefusedPut { call, .. }: &RefusedPut| {
+        format!(
+            "a call ({call}) is still refused, but the handler succeeds anyway; the message of \
+             that call is dropped unless the handler sends it again or elsewhere. If the message \
+             is needed, return the error from the handler and correct the cause of the refusal"
+        )
+    };
+    refused.iter().map(note).collect()
+}
+
 /// Returns warnings about ways in which a real run on a host could differ from this replay.
 fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
     let mut notes = recorded.notes.clone();
@@ -309,7 +329,24 @@ fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use oncue_manager::contract::port::PortError;
+
     use super::*;
+
+    #[test]
+    fn a_destination_that_still_refuses_messages_gets_one_note() {
+        assert!(dropped_put_notes(&[]).is_empty());
+        let queue = QueueName::replies();
+        let put = RefusedPut {
+            call: Call::Put { queue },
+            size: 1,
+            error: PortError::Full("full".to_owned()),
+        };
+        let call = put.call.to_string();
+        let notes = Vec::from_iter(dropped_put_notes(&[put.clone(), put]));
+        assert_eq!(notes.len(), 1);
+        assert!(notes[0].contains(&call) && notes[0].contains("dropped"));
+    }
 
     #[test]
     fn standard_error_is_labelled_as_in_task_show() {

@@ -45,10 +45,12 @@ pub(super) enum Attempt {
 /// The reason why a successful replay could not be confirmed as a fix.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Doubt {
-    /// The new version fails when it is replayed with a different random seed.
+    /// The new version fails when it is replayed with other random numbers and clock readings.
     FailsWithOtherSeed(String),
     /// The old plugin version fails so rarely that the new version's successes could be luck.
     RareFailure { seeds: u32, failures: u32 },
+    /// The time limit ended the replays before the old plugin version had failed often enough.
+    OutOfTime { seeds: u32, failures: u32 },
     /// The old plugin version is not available, so its failure may be rarer than any number of
     /// successes can rule out.
     NoComparison { seeds: u32 },
@@ -59,18 +61,26 @@ impl fmt::Display for Doubt {
         match self {
             Self::FailsWithOtherSeed(reason) => write!(
                 formatter,
-                "with other random numbers, this version does not succeed ({reason})"
+                "with other random numbers and clock readings, this version does not succeed \
+                 ({reason})"
             ),
             Self::RareFailure { seeds, failures } => write!(
                 formatter,
-                "the failure depends on random numbers and is too rare to confirm a fix: the \
-                 original version failed in only {failures} of {seeds} replays with other seeds"
+                "the failure is too rare to confirm a fix: the original version failed in only \
+                 {failures} of {seeds} replays with other random numbers and clock readings"
+            ),
+            Self::OutOfTime { seeds, failures } => write!(
+                formatter,
+                "the time limit ended the search before a fix was confirmed: the original version \
+                 failed in {failures} of {seeds} replays with other random numbers and clock \
+                 readings, and {SCATTERED_FAILURES} failures are needed; this version succeeded \
+                 in all of those replays"
             ),
             Self::NoComparison { seeds } => write!(
                 formatter,
-                "this version succeeds with {seeds} other random seeds, but a rare failure could \
-                 still be missed; to compare the two versions, copy the plugin version that failed \
-                 into this folder as failed.wasm"
+                "this version succeeds with {seeds} other random seeds and clock offsets, but a \
+                 rare failure could still be missed; to compare the two versions, copy the plugin \
+                 version that failed into this folder as failed.wasm"
             ),
         }
     }
@@ -140,6 +150,7 @@ pub(super) fn confirm(
         }
     }
     match old_version_fails {
+        Some(_) if seeds < MAX_SEEDS => Err(Doubt::OutOfTime { seeds, failures }),
         Some(_) => Err(Doubt::RareFailure { seeds, failures }),
         None => Err(Doubt::NoComparison { seeds }),
     }
@@ -181,6 +192,29 @@ mod tests {
         let doubt = Err(Doubt::FailsWithOtherSeed("unlucky".to_owned()));
         assert_eq!(confirm(shifted, fails_every(64), || false), doubt);
         assert_eq!(confirm(shifted, ABSENT, || false), doubt);
+    }
+
+    #[test]
+    fn a_search_that_runs_out_of_time_does_not_call_the_failure_rare() {
+        let (seeds, failures) = (3, 2);
+        let doubt = Doubt::OutOfTime { seeds, failures };
+        assert!(doubt.to_string().contains("time limit"));
+        let fails_twice = Some(|seed: u32| seed <= 2);
+        assert_eq!(confirm(fixed, fails_twice, || true), Err(doubt));
+    }
+
+    #[test]
+    fn every_doubt_names_both_varied_inputs() {
+        let (seeds, failures) = (15, 6);
+        for doubt in [
+            Doubt::FailsWithOtherSeed(String::new()),
+            Doubt::RareFailure { seeds, failures },
+            Doubt::OutOfTime { seeds, failures },
+            Doubt::NoComparison { seeds },
+        ] {
+            let note = doubt.to_string();
+            assert!(note.contains("random") && note.contains("clock"), "{note}");
+        }
     }
 
     #[test]
