@@ -281,6 +281,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             python!("oncue_entry/libraries/for_threading.py"),
             python!("oncue_entry/libraries/for_threads.py"),
             python!("oncue_entry/libraries/for_urllib3.py"),
+            python!("oncue_entry/leftovers.py"),
             python!("oncue_entry/listeners.py"),
             python!("oncue_entry/locales.py"),
             python!("oncue_entry/log_buffers.py"),

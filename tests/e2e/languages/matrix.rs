@@ -199,6 +199,19 @@ impl Matrix {
         self.fails("leaves-timer x", "trapped", "timer");
     }
 
+    /// In trigger style, work that outlives its unit fails the next message only if it acts there.
+    fn leftover_work_cannot_act(&self, refused: &[&str], allowed: &[&str]) {
+        for case in refused {
+            self.host
+                .put(QUEUE, format!("outlives-{case} x").as_bytes());
+            self.fails("next", "trapped", "outlived its unit of work");
+        }
+        for case in allowed {
+            self.host.put(QUEUE, format!("spans-{case} x").as_bytes());
+            assert_eq!(self.answer("next"), "x");
+        }
+    }
+
     fn javascript_values_are_checked(&self) {
         assert_eq!(self.answer("adds -5000000000"), "-5000000000");
         assert_eq!(self.answer("expiry 5000000000.5"), "put");
@@ -310,7 +323,11 @@ fn javascript(add_dependency: &str) {
     matrix.any_reason_is_kept();
     assert_eq!(matrix.answer("collects a"), "a,a");
     assert_eq!(matrix.answer("measures time"), "true");
+    assert_eq!(matrix.answer("races-number x"), "TypeError");
+    matrix.fails("compiles-await x", "trapped", "await is not supported");
     matrix.commit_refuses_unfinished_work();
+    let refused = ["timer", "nested", "caught", "listener", "continuation"];
+    matrix.leftover_work_cannot_act(&refused, &["timer", "signal"]);
     assert_eq!(matrix.answer("races won"), "won");
     assert_eq!(matrix.answer("leaves-promise 1"), "1");
     matrix.fails("leaves-promise x", "trapped", "SyntaxError");
@@ -343,6 +360,7 @@ fn python_is_never_wrong_quietly() {
     matrix.python_drops_no_work();
     matrix.any_reason_is_kept();
     matrix.commit_refuses_unfinished_work();
+    matrix.leftover_work_cannot_act(&["cancel", "timeout"], &["timeout", "worker"]);
     matrix.fails("forgets-await x", "trapped", "never awaited");
 }
 

@@ -96,10 +96,24 @@ for (const key of ["constructor", Symbol.toStringTag]) {
   });
 }
 
+const EngineAsyncFunction = PROTOTYPES.call.constructor;
+
+/** @param {string[]} parts */
+function compile(parts) {
+  try {
+    return Function(...parts);
+  } catch (cause) {
+    // This throws if the source has an error other than its use of `await`.
+    EngineAsyncFunction(...parts);
+    const problem = "await is not supported in code that is compiled at run time; use then()";
+    throw new SyntaxError(problem, { cause });
+  }
+}
+
 // The engine's own constructor makes functions that use the engine's promises.
 /** @param {string[]} parts */
 function AsyncFunction(...parts) {
-  const plain = Function(...parts);
+  const plain = compile(parts);
   /** @type {(this: unknown, ...values: unknown[]) => Promise<unknown>} */
   return async function (...values) {
     return plain.apply(this, values);

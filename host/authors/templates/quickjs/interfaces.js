@@ -2,13 +2,15 @@
 
 import { Message } from "oncue:handler/types@0.1.0";
 import { BINDS_BIGINT, fromBinding } from "./integers.js";
-import { finishUnit, scheduler } from "./loop.js";
+import { finishUnit, refuseLeftover, scheduler } from "./loop.js";
 import { needInstance } from "./snapshot.js";
 import * as check from "./values.js";
 
 const { bytes, content, milliseconds, optional, string, u32 } = check;
 
 const UNIT_OF_WORK = "oncue:handler/unit-of-work@0.1.0";
+/** The interfaces whose calls are part of the unit of work. */
+const TRANSACTIONAL = /^(oncue:(?!handler\/budget)|wasi:keyvalue)/;
 const GET_OPTIONS = { queue: string, wait: milliseconds, id: string, correlationId: string };
 const PUT_OPTIONS = {
   correlationId: string,
@@ -79,6 +81,7 @@ function checkArguments(owner, signatures) {
   for (const [name, parameters] of Object.entries(signatures)) {
     const [plain, checkAll] = [owner[name], checker(name, parameters)];
     owner[name] = function (...values) {
+      refuseLeftover();
       scheduler?.catchUp();
       checkAll(values);
       return plain.apply(this, values);
@@ -134,6 +137,7 @@ export function hostInterface(interfaces, name) {
   // SQL and the rest of WASI are passed on as the binding has them, in both directions.
   const hasNumbers = name in PARAMETERS || name.startsWith("oncue:handler/");
   const endsUnit = name === UNIT_OF_WORK;
+  const isTransactional = TRANSACTIONAL.test(name);
   for (const [key, member] of Object.entries(members)) {
     // Names of classes begin with a capital.
     if (typeof member !== "function" || !/^[a-z]/.test(key)) continue;
@@ -141,6 +145,7 @@ export function hostInterface(interfaces, name) {
     const checkAll = parameters && checker(key, parameters);
     members[key] = (...values) => {
       needInstance();
+      if (isTransactional) refuseLeftover();
       scheduler?.catchUp();
       if (endsUnit) finishUnit(key);
       checkAll?.(values);

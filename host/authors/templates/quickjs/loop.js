@@ -24,8 +24,44 @@ export function setScheduler(value) {
   scheduler = value;
 }
 
+/**
+ * Set while code runs for a timer of an earlier unit of work. Returns the error for that timer.
+ * @type {(() => Error) | null}
+ */
+export let leftover = null;
+
+/** Calls `task` with `leftover` set to `value`. */
+export function runAs(value, task) {
+  const outer = leftover;
+  leftover = value;
+  try {
+    task();
+  } finally {
+    leftover = outer;
+  }
+}
+
+/**
+ * Returns the function through which to call a reaction or listener that is registered now. A unit
+ * of work may wait for an earlier unit's timer, so its own callbacks do not inherit `leftover`.
+ * @returns {(task: () => void) => void}
+ */
+export function captureUnit() {
+  const [owner, number] = [leftover, unit.number];
+  return (task) => runAs(owner ?? (number === unit.number ? null : leftover), task);
+}
+
+/** Fails the whole call if the running code belongs to an earlier unit of work. */
+export function refuseLeftover() {
+  if (!leftover) return;
+  const error = leftover();
+  // Catching it must not let a later commit pass.
+  unhandled.set(refuseLeftover, error);
+  throw error;
+}
+
 export function queueMicrotask(task) {
-  microtasks.push(task);
+  microtasks.push(leftover ? runAs.bind(null, leftover, task) : task);
 }
 
 /** Throws what a microtask throws, or an unhandled rejection. A microtask may call this too. */

@@ -1,6 +1,6 @@
 // Promises whose reactions run in loop.js: the engine's own queue cannot be run from JavaScript.
 
-import { queueMicrotask, scheduler, unhandled } from "./loop.js";
+import { captureUnit, queueMicrotask, scheduler, unhandled } from "./loop.js";
 
 const { withResolvers } = globalThis.Promise;
 
@@ -61,8 +61,8 @@ export class Promise {
 
   #subscribe(react) {
     unhandled.delete(this);
-    if (this.#state === "pending") this.#reactions.push(react);
-    else queueMicrotask(react);
+    if (this.#state !== "pending") queueMicrotask(react);
+    else this.#reactions.push(scheduler ? captureUnit().bind(null, react) : react);
   }
 
   static resolve(value) {
@@ -72,7 +72,12 @@ export class Promise {
 
   /** Tells the loop of time-outs, so that it does not wait for one that has lost. */
   static race(iterable) {
-    const entrants = [...iterable];
+    let entrants;
+    try {
+      entrants = [...iterable];
+    } catch (error) {
+      return this.reject(error);
+    }
     const race = super.race(entrants);
     for (const entrant of entrants.filter((it) => it instanceof Promise && it.#timer)) {
       const races = (entrant.#races ??= []);

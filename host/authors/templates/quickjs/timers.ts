@@ -3,7 +3,7 @@
 import { timeLeft } from "oncue:handler/budget@0.1.0";
 import { now, subscribeDuration } from "wasi:clocks/monotonic-clock@0.2.12";
 import { toBinding } from "./integers.js";
-import { runMicrotasks, setScheduler, unhandled } from "./loop.js";
+import { leftover, runAs, runMicrotasks, setScheduler, unhandled, unit } from "./loop.js";
 import { needInstance } from "./snapshot.js";
 
 const NANOSECONDS_PER_MILLISECOND = 1e6;
@@ -63,6 +63,20 @@ function waitUntilDue(timer: Timer, hasEnded: boolean): void {
   pollable[Symbol.dispose]();
 }
 
+/** Wraps a timer's callback, so that it cannot act in a later unit of work than the current one. */
+function confine(callback: () => void, blameTimer: () => Error): () => void {
+  const [owner, number] = [leftover, unit.number];
+  return () => runAs(owner ?? (number === unit.number ? null : blameTimer), callback);
+}
+
+/** Returns the error for a timer whose work tries to act in a later unit of work. */
+function blameLeftover({ origin, period }: Timer): Error {
+  origin.message =
+    `a timer of ${period} ms outlived its unit of work and tried to act in a later one; ` +
+    "clear the timer or remove its abort listener before the unit ends";
+  return origin;
+}
+
 class Scheduler {
   readonly timers = new Map<number, Timer>();
   lastTimer = 0;
@@ -70,12 +84,14 @@ class Scheduler {
   /** The last timer of this call that lost a race and was run before its time. */
   #firedEarly: Timer | undefined;
 
-  add(kind: Timer["kind"], run: () => void, delay: unknown): number {
+  add(kind: Timer["kind"], callback: () => void, delay: unknown): Timer {
     const period = Math.max(Number(delay) || 0, 0);
     const due = elapsed() + period;
     const id = ++this.lastTimer;
-    this.timers.set(id, { id, due, period, kind, run, origin: new Error() });
-    return id;
+    const run = confine(callback, () => blameLeftover(timer));
+    const timer: Timer = { id, due, period, kind, run, origin: new Error() };
+    this.timers.set(id, timer);
+    return timer;
   }
 
   /**
@@ -142,7 +158,7 @@ setScheduler(scheduler);
 const setter =
   (kind: Timer["kind"]) =>
   (callback: (...values: unknown[]) => void, delay?: number, ...values: unknown[]): number =>
-    scheduler.add(kind, () => callback(...values), delay);
+    scheduler.add(kind, () => callback(...values), delay).id;
 const clear = (id: number): void => void scheduler.timers.delete(Number(id));
 
 const wallClock = Date.now;

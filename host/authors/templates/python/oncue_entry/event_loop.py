@@ -8,7 +8,7 @@ from collections.abc import Callable
 from types import CoroutineType
 from typing import Any, TypeVar
 
-from . import futures, unfinished
+from . import futures, leftovers, unfinished
 from .libraries.for_threading import Workers
 from .net import transport, waiting
 
@@ -62,7 +62,17 @@ class _Loop(asyncio.BaseEventLoop):
     def _process_events(self, events: list[object]) -> None:
         for pollable in events:
             if callback := self._selector.watched.get(pollable):
-                callback()
+                leftovers.deliver_io(callback)
+
+    def _call_soon(self, *arguments: Any) -> Any:
+        handle = super()._call_soon(*arguments)  # type: ignore[misc]
+        leftovers.note_callback(handle)
+        return handle
+
+    def call_at(self, *arguments: Any, **options: Any) -> Any:  # type: ignore[override]
+        handle = super().call_at(*arguments, **options)
+        leftovers.note_callback(handle)
+        return handle
 
     def watch(self, pollable: object, callback: Callable[[], None]) -> None:
         """Calls `callback` in each iteration in which the pollable is ready."""
@@ -94,6 +104,7 @@ class _Loop(asyncio.BaseEventLoop):
         # The awaitable that closes an asynchronous generator cannot be weakly referenced.
         if isinstance(coro, CoroutineType):
             unfinished.scheduled.add(coro)
+        leftovers.note_task(task)
         _open.add(task)
         task.add_done_callback(_open.discard)
         return task
@@ -161,6 +172,7 @@ def _check_unit() -> None:
             unfinished.errors.append(future.exception())
     for loop in _loops:
         loop.check()
+        leftovers.end_unit(loop)
 
 
 def _check_call() -> None:

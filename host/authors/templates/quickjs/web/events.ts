@@ -1,12 +1,18 @@
 // Events and abort signals. The timeout of a signal is a weak timer, so it never delays a commit.
 
-import { queueMicrotask } from "../loop.js";
+import { captureUnit, queueMicrotask } from "../loop.js";
 import { elapsed, scheduler } from "../timers.ts";
 import { milliseconds } from "../values.js";
 import { expose } from "./expose.ts";
 
 type Listener = ((event: Event) => void) | { handleEvent(event: Event): void };
 type ListenerOptions = boolean | { once?: boolean; signal?: AbortSignal };
+
+interface Registration {
+  once: boolean;
+  /** Calls the listener on behalf of the unit of work that last added it. */
+  enter(task: () => void): void;
+}
 
 /** The events whose remaining listeners are skipped. */
 const stopped = new WeakSet<Event>();
@@ -59,14 +65,19 @@ function notify(listener: Listener, event: Event): void {
 }
 
 export class EventTarget {
-  /** For each type, the listeners and whether each is called only once. */
-  readonly #listeners = new Map<string, Map<Listener, boolean>>();
+  /** For each type, the listeners in the order in which they were added. */
+  readonly #listeners = new Map<string, Map<Listener, Registration>>();
 
   addEventListener(type: string, listener: Listener | null, options?: ListenerOptions): void {
     const { once = false, signal = undefined } = (typeof options === "object" && options) || {};
-    const listeners = this.#listeners.get(type) ?? new Map<Listener, boolean>();
-    if (!listener || signal?.aborted || listeners.has(listener)) return;
-    this.#listeners.set(type, listeners.set(listener, once));
+    const listeners = this.#listeners.get(type) ?? new Map<Listener, Registration>();
+    if (!listener || signal?.aborted) return;
+    const [known, enter] = [listeners.get(listener), captureUnit()];
+    if (known) {
+      known.enter = enter;
+      return;
+    }
+    this.#listeners.set(type, listeners.set(listener, { once, enter }));
     signal?.addEventListener("abort", () => listeners.delete(listener));
   }
 
@@ -77,10 +88,10 @@ export class EventTarget {
   dispatchEvent(event: Event): boolean {
     event.target = event.currentTarget = this;
     const listeners = this.#listeners.get(event.type);
-    for (const [listener, once] of Array.from(listeners ?? [])) {
+    for (const [listener, { once, enter }] of Array.from(listeners ?? [])) {
       if (stopped.has(event) || !listeners?.has(listener)) continue;
       if (once) listeners.delete(listener);
-      notify(listener, event);
+      enter(() => notify(listener, event));
     }
     stopped.delete(event);
     event.currentTarget = null;
@@ -118,8 +129,8 @@ export class AbortSignal extends EventTarget {
     const period = Number(milliseconds(delay, "timeout"));
     const due = elapsed() + period;
     const expire = () => abort(signal, new DOMException("the operation timed out", "TimeoutError"));
-    scheduler.add("weak", expire, period);
-    signal.#refresh = () => void (elapsed() >= due && expire());
+    const timer = scheduler.add("weak", expire, period);
+    signal.#refresh = () => void (elapsed() >= due && timer.run());
     return signal;
   }
 
