@@ -328,6 +328,7 @@ fn javascript(add_dependency: &str) {
     matrix.commit_refuses_unfinished_work();
     let refused = ["timer", "nested", "caught", "listener", "continuation"];
     matrix.leftover_work_cannot_act(&refused, &["timer", "signal"]);
+    matrix.leftover_work_cannot_act(&["race"], &["callee"]);
     assert_eq!(matrix.answer("races won"), "won");
     assert_eq!(matrix.answer("leaves-promise 1"), "1");
     matrix.fails("leaves-promise x", "trapped", "SyntaxError");
@@ -360,7 +361,8 @@ fn python_is_never_wrong_quietly() {
     matrix.python_drops_no_work();
     matrix.any_reason_is_kept();
     matrix.commit_refuses_unfinished_work();
-    matrix.leftover_work_cannot_act(&["cancel", "timeout"], &["timeout", "worker"]);
+    let refused = ["cancel", "timeout", "creator", "constructed", "idle"];
+    matrix.leftover_work_cannot_act(&refused, &["timeout", "worker", "group"]);
     matrix.fails("forgets-await x", "trapped", "never awaited");
 }
 

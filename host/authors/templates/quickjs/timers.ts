@@ -73,7 +73,8 @@ function confine(callback: () => void, blameTimer: () => Error): () => void {
 function blameLeftover({ origin, period }: Timer): Error {
   origin.message =
     `a timer of ${period} ms outlived its unit of work and tried to act in a later one; ` +
-    "clear the timer or remove its abort listener before the unit ends";
+    "clear the timer or remove its abort listener before the unit ends; " +
+    "to share a deadline between units, await it in each unit instead of racing it around commit()";
   return origin;
 }
 

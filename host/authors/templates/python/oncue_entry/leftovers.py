@@ -2,7 +2,8 @@
 
 A unit may end while a task is being cancelled, or is waiting for I/O or under a timeout. If that
 event resumes the task in a later unit, the task is a leftover, and so is all work that it starts. A
-task that the later unit wakes itself, such as a worker on an `asyncio.Queue`, is not a leftover."""
+task that the later unit wakes itself, such as a worker on an `asyncio.Queue`, is not a leftover.
+Neither is a task that awaits the task that ends the unit."""
 
 import asyncio
 import sys
@@ -49,7 +50,8 @@ def _run_confined(handle: Any) -> None:
             return call_import(*arguments)
         error = RuntimeError(
             "a task outlived its unit of work and tried to act in a later one; "
-            f"await the task, even if it is cancelled, before the unit ends: {task or handle!r}"
+            "await the task, even if it is cancelled, before the unit ends; "
+            f"a long-lived worker must wait for its jobs without a timeout: {task or handle!r}"
         )
         # Catching it must not let a later commit pass.
         unfinished.errors.append(error)
@@ -80,6 +82,9 @@ def note_callback(handle: Any) -> None:
     """Confines a new callback if an earlier unit caused it."""
     if _is_in_leftover:
         _confine(handle)
+        # `asyncio.Task()` bypasses `create_task`, but it schedules the task's first step.
+        if type(handle._callback).__name__ == "TaskStepMethWrapper":
+            note_task(handle._callback.__self__)
     elif _dormant and (task := _owner(handle)):
         if task in _leftovers or (_is_in_io and task in _dormant):
             _confine(handle)
@@ -104,10 +109,21 @@ def deliver_io(callback: Callable[[], None]) -> None:
         _is_in_io = False
 
 
+def _with_awaiters(task: asyncio.Task[Any] | None) -> set[Any]:
+    """Returns a task and the tasks that await it at any depth, also through a `TaskGroup`."""
+    found: set[Any] = set()
+    pending: list[Any] = [task] if task else []
+    while pending:
+        if (future := pending.pop()) not in found:
+            found.add(future)
+            pending.extend(future._asyncio_awaited_by or ())
+    return found
+
+
 def end_unit(loop: Any) -> None:
     """Records the tasks and callbacks that outlive the unit of work."""
     if loop.is_closed():
         return
-    _dormant.update(asyncio.all_tasks(loop) - {asyncio.current_task(loop)})
+    _dormant.update(asyncio.all_tasks(loop) - _with_awaiters(asyncio.current_task(loop)))
     for handle in (*loop._ready, *loop._scheduled):
         _confine(handle)
