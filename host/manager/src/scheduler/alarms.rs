@@ -381,10 +381,11 @@ fn cure_after_expiry(shared: &ManagerState, queue: &QueueName, alarm: Alarm) -> 
              message succeeds, or about an hour after the last failure"
         )),
         Alarm::QueueFailing if state.depth() == 0 => Some(
-            "see the last failure (oncue queue list) and fix its cause. The failed messages have \
-             become dead letters or have expired; put expired messages again if they are still \
-             needed. This alarm clears when a message succeeds, or once no message has failed for \
-             a minute (an hour, if the failures were infrequent) and none has expired for an hour"
+            "see the last failure (oncue queue list, or oncue tasks --failed) and fix its cause. \
+             The failed messages have become dead letters or have expired; put expired messages \
+             again if they are still needed. This alarm clears when a message succeeds, or once no \
+             message has failed for a minute (an hour, if the failures were infrequent) and none \
+             has expired for an hour"
                 .to_owned(),
         ),
         Alarm::NoProgress if state.attributes.load().usage == Usage::Transmission => Some(format!(

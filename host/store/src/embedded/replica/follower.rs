@@ -315,7 +315,8 @@ impl Follower {
                 .note(base_snapshot::WANTED, Some(next.to_string()));
             return Err(Fault::Database(io::Error::other(
                 "the base snapshot in the database is damaged; wait for the host that owns the \
-                 store to write a new snapshot, or restore a backup",
+                 store to write a new snapshot. If no host owns it, start one that has a local \
+                 copy of the store. Restore a backup only if there is no such host",
             )));
         }
         Ok(())
