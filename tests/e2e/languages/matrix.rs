@@ -61,6 +61,9 @@ impl Matrix {
         let (home, web) = (Dirs::new(), Web::start());
         let mut manifest = json!(read_toml(&project.manifest));
         manifest["process"]["grants"]["http"] = json!([web.origin()]);
+        if lang == "python" {
+            manifest["process"]["grants"]["sockets"] = json!([web.origin().replace("http://", "")]);
+        }
         // A first failure is the last.
         manifest["queue"][QUEUE]["backout-threshold"] = json!(1);
         home.write("matrix.toml", toml::to_string(&manifest).expect("TOML"));
@@ -258,6 +261,33 @@ impl Matrix {
         self.fails("rejects-in-group no stock", "rejected", "no stock");
     }
 
+    fn python_loop_serves_a_batch(&self) {
+        self.alter("batch=3");
+        let put = json!({"queue": QUEUE, "body": "reuses-loop x"});
+        let puts = json!({"puts": [put, put, put]});
+        let unit = self.host.send_json("POST", "/v1/units", &puts).json();
+        for put in unit["puts"].as_array().expect("the puts") {
+            let id = put["id"].as_str().expect("an id");
+            let record = self.host.record_of(QUEUE, id);
+            assert_eq!(outcome_of(&record, id), "committed", "{record}");
+        }
+        assert_eq!(self.host.depth(OUTPUT), 3);
+        self.host
+            .post("/v1/queues/matrix.out/clear", b"")
+            .expect(200);
+        self.alter("batch=1");
+    }
+
+    fn python_leftovers_stay_refused_however_woken(&self) {
+        let address = self.web.origin().replace("http://", "");
+        let ways = "shield wait gather callback eager context shared".split(' ');
+        let woken = ways.map(|how| format!("outlives-woken {how}"));
+        for body in woken.chain([format!("outlives-protocol {address}")]) {
+            self.host.put(QUEUE, body.as_bytes());
+            self.fails("next", "trapped", "outlived its unit of work");
+        }
+    }
+
     fn deep_json(&self) {
         let nested = format!("json {}{}", "[".repeat(3_000), "]".repeat(3_000));
         assert_eq!(self.answer(&nested), "JSON");
@@ -359,10 +389,13 @@ fn python_is_never_wrong_quietly() {
     matrix.deep_json();
     assert_ne!(matrix.answer("prefix one"), matrix.answer("prefix two"));
     matrix.python_drops_no_work();
+    matrix.python_loop_serves_a_batch();
     matrix.any_reason_is_kept();
     matrix.commit_refuses_unfinished_work();
     let refused = ["cancel", "timeout", "creator", "constructed", "idle"];
-    matrix.leftover_work_cannot_act(&refused, &["timeout", "worker", "group"]);
+    matrix.leftover_work_cannot_act(&refused, &["timeout", "group"]);
+    matrix.leftover_work_cannot_act(&["worker"], &["worker", "contexts"]);
+    matrix.python_leftovers_stay_refused_however_woken();
     matrix.fails("forgets-await x", "trapped", "never awaited");
 }
 

@@ -5,6 +5,7 @@ import contextlib
 import time
 import weakref
 from collections.abc import Callable
+from contextvars import Context
 from types import CoroutineType
 from typing import Any, TypeVar
 
@@ -24,7 +25,7 @@ class _Sleeper:
     """Takes the place of a selector, and waits for time to pass or for the host's pollables."""
 
     def __init__(self) -> None:
-        self.watched: dict[Any, Callable[[], None]] = {}
+        self.watched: dict[Any, tuple[Context, Callable[[], None]]] = {}
 
     def select(self, timeout: float | None) -> list[object]:
         if pollables := list(self.watched):
@@ -61,22 +62,30 @@ class _Loop(asyncio.BaseEventLoop):
 
     def _process_events(self, events: list[object]) -> None:
         for pollable in events:
-            if callback := self._selector.watched.get(pollable):
-                leftovers.deliver_io(callback)
+            if watcher := self._selector.watched.get(pollable):
+                leftovers.run_callback(*watcher)
+
+    def run_forever(self) -> None:
+        try:
+            super().run_forever()
+        finally:
+            # A task may have ended the unit, and the caller continues in the next one.
+            leftovers.mark()
 
     def _call_soon(self, *arguments: Any) -> Any:
-        handle = super()._call_soon(*arguments)  # type: ignore[misc]
-        leftovers.note_callback(handle)
-        return handle
+        leftovers.mark()
+        return super()._call_soon(*arguments)  # type: ignore[misc]
+
+    def call_soon_threadsafe(self, *args: Any, **options: Any) -> Any:  # type: ignore[override]
+        return self.call_soon(*args, **options)
 
     def call_at(self, *arguments: Any, **options: Any) -> Any:  # type: ignore[override]
-        handle = super().call_at(*arguments, **options)
-        leftovers.note_callback(handle)
-        return handle
+        leftovers.mark()
+        return super().call_at(*arguments, **options)
 
-    def watch(self, pollable: object, callback: Callable[[], None]) -> None:
+    def watch(self, pollable: object, callback: Callable[[], None], context: Context) -> None:
         """Calls `callback` in each iteration in which the pollable is ready."""
-        self._selector.watched[pollable] = callback
+        self._selector.watched[pollable] = context, callback
 
     def unwatch(self, pollable: object) -> None:
         self._selector.watched.pop(pollable, None)
@@ -100,11 +109,12 @@ class _Loop(asyncio.BaseEventLoop):
         """There is no other thread to be woken by."""
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
+        unit = leftovers.mark()
         task = super().create_task(coro, **options)
         # The awaitable that closes an asynchronous generator cannot be weakly referenced.
         if isinstance(coro, CoroutineType):
             unfinished.scheduled.add(coro)
-        leftovers.note_task(task)
+        leftovers.adopt(task, unit)
         _open.add(task)
         task.add_done_callback(_open.discard)
         return task
@@ -158,7 +168,7 @@ async def run(steps: waiting.Steps[T]) -> T:
                 result: T = stop.value
                 return result
             is_ready = asyncio.Event()
-            loop.watch(pollable, is_ready.set)
+            loop.watch(pollable, is_ready.set, leftovers.capture())
             try:
                 await is_ready.wait()
             finally:
@@ -172,7 +182,7 @@ def _check_unit() -> None:
             unfinished.errors.append(future.exception())
     for loop in _loops:
         loop.check()
-        leftovers.end_unit(loop)
+    leftovers.end_unit(_loops)
 
 
 def _check_call() -> None:

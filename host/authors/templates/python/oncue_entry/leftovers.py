@@ -1,14 +1,18 @@
 """Keeps asyncio work that outlives its unit of work from acting in a later unit.
 
-A unit may end while a task is being cancelled, or is waiting for I/O or under a timeout. If that
-event resumes the task in a later unit, the task is a leftover, and so is all work that it starts. A
-task that the later unit wakes itself, such as a worker on an `asyncio.Queue`, is not a leftover.
-Neither is a task that awaits the task that ends the unit."""
+Each task and callback belongs to the unit of the code that created it, whatever wakes it. Only the
+task that ends a unit, and the tasks that await that task, continue in the next unit. Code outside
+an event loop always belongs to the current unit.
+
+A callback's unit is in the context that asyncio copies at registration. A task's unit is in a
+table, because tasks may share a context. A synchronous call, even through `Context.run`, belongs
+to the unit of its caller."""
 
 import asyncio
 import sys
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextvars import Context, ContextVar, copy_context
 from typing import Any
 
 import componentize_py_runtime
@@ -20,110 +24,114 @@ _TRANSACTIONAL = {
     f"wit_world.imports.{name}"
     for name in "atomics batch exchanges jobs postgres queues state_expiry unit_of_work".split()
 } | {"wit_world.imports.wasi_keyvalue_store"}
+_TASKS = (asyncio.Task, vars(asyncio.tasks)["_PyTask"])
+# A number that is never the current unit's.
+_ENDED = -1
 
 _runtime: Any = componentize_py_runtime
-# The tasks that the current unit of work has not woken.
-_dormant: weakref.WeakSet[Any] = weakref.WeakSet()
-_leftovers: weakref.WeakSet[Any] = weakref.WeakSet()
-_is_in_leftover = False
-_is_in_io = False
+_call_import = _runtime.call_import
+_run_handle = vars(asyncio.Handle)["_run"]
+_current = 0
+_unit = ContextVar("oncue_unit", default=0)
+_task_units: weakref.WeakKeyDictionary[Any, int] = weakref.WeakKeyDictionary()
+# The running task or callback, if its unit has ended.
+_leftover: object = None
 
 
-def _owner(handle: Any) -> asyncio.Task[Any] | None:
-    owner = getattr(handle._callback, "__self__", None)
-    return owner if isinstance(owner, asyncio.Task) else None
+def _refuse(*arguments: Any) -> Any:
+    if sys._getframe(1).f_globals.get("__name__") not in _TRANSACTIONAL:
+        return _call_import(*arguments)
+    error = RuntimeError(
+        "a task or callback outlived its unit of work and tried to act in a later one; "
+        "start and await it within each unit, even if it is cancelled, "
+        f"or let the task that commits make the call: {_leftover!r}"
+    )
+    # Catching it must not let a later commit pass.
+    unfinished.errors.append(error)
+    raise error
 
 
-def _run_confined(handle: Any) -> None:
-    """Runs a callback that an earlier unit caused, and refuses its transactional calls."""
-    global _is_in_leftover
-    run = vars(asyncio.Handle)["_run"]
-    if task := _owner(handle):
-        if task not in _dormant and task not in _leftovers:
-            run(handle)
-            return
-        _leftovers.add(task)
-    call_import = _runtime.call_import
-
-    def guarded(*arguments: Any) -> Any:
-        if sys._getframe(1).f_globals.get("__name__") not in _TRANSACTIONAL:
-            return call_import(*arguments)
-        error = RuntimeError(
-            "a task outlived its unit of work and tried to act in a later one; "
-            "await the task, even if it is cancelled, before the unit ends; "
-            f"a long-lived worker must wait for its jobs without a timeout: {task or handle!r}"
-        )
-        # Catching it must not let a later commit pass.
-        unfinished.errors.append(error)
-        raise error
-
-    _is_in_leftover, _runtime.call_import = True, guarded
+def _run_as(unit: int, work: object, function: Callable[..., object], argument: object) -> None:
+    global _leftover
+    if unit != _current:
+        _leftover, _runtime.call_import = work, _refuse
     try:
-        run(handle)
+        function(argument)
     finally:
-        _is_in_leftover, _runtime.call_import = False, call_import
+        _leftover, _runtime.call_import = None, _call_import
 
 
-class _Handle(asyncio.Handle):
-    __slots__ = ()
-    _run = _run_confined
+def _unit_of(task: Any) -> int:
+    # `asyncio.Task()` bypasses `create_task`, so only its context has its unit at first.
+    return _task_units.setdefault(task, task.get_context().get(_unit, 0))
 
 
-class _TimerHandle(asyncio.TimerHandle):
-    __slots__ = ()
-    _run = _run_confined
+def _run(handle: Any) -> None:
+    """Replaces `Handle._run` once a loop has outlived a unit."""
+    context, task = handle._context, getattr(handle._callback, "__self__", None)
+    if not isinstance(task, _TASKS):
+        _run_as(context.get(_unit, 0), handle, _run_handle, handle)
+        return
+    unit = _unit_of(task)
+    context.run(_unit.set, unit)
+    _run_as(unit, task, _run_handle, handle)
+    # Other work that shares the context must not inherit the task's unit.
+    context.run(_unit.set, _ENDED)
 
 
-def _confine(handle: Any) -> None:
-    handle.__class__ = _TimerHandle if isinstance(handle, asyncio.TimerHandle) else _Handle
+def run_callback(context: Context, callback: Callable[[], None]) -> None:
+    """Calls a callback in the context and the unit of its registration."""
+    _run_as(context.get(_unit, 0), callback, context.run, callback)
 
 
-def note_callback(handle: Any) -> None:
-    """Confines a new callback if an earlier unit caused it."""
-    if _is_in_leftover:
-        _confine(handle)
-        # `asyncio.Task()` bypasses `create_task`, but it schedules the task's first step.
-        if type(handle._callback).__name__ == "TaskStepMethWrapper":
-            note_task(handle._callback.__self__)
-    elif _dormant and (task := _owner(handle)):
-        if task in _leftovers or (_is_in_io and task in _dormant):
-            _confine(handle)
-        else:
-            _dormant.discard(task)
+def mark() -> int:
+    """Records the running code's unit in the current context, and returns the unit."""
+    unit = _current if _leftover is None else _ENDED
+    if _current:
+        _unit.set(unit)
+    return unit
 
 
-def note_task(task: asyncio.Task[Any]) -> None:
-    """Makes a new task a leftover if a leftover created it."""
-    if _is_in_leftover:
-        _dormant.add(task)
-        _leftovers.add(task)
+def capture() -> Context:
+    """Returns a context for callbacks that belong to the running code's unit."""
+    mark()
+    return copy_context()
 
 
-def deliver_io(callback: Callable[[], None]) -> None:
-    """Calls the callback of a pollable. A dormant task that it wakes becomes a leftover."""
-    global _is_in_io
-    _is_in_io = True
-    try:
-        callback()
-    finally:
-        _is_in_io = False
-
-
-def _with_awaiters(task: asyncio.Task[Any] | None) -> set[Any]:
-    """Returns a task and the tasks that await it at any depth, also through a `TaskGroup`."""
-    found: set[Any] = set()
+def _carry_over(task: object, ended: int) -> None:
+    """Moves a task, and those that await it at any depth, from `ended` to the current unit."""
+    seen: set[Any] = set()
     pending: list[Any] = [task] if task else []
     while pending:
-        if (future := pending.pop()) not in found:
-            found.add(future)
+        if (future := pending.pop()) not in seen:
+            seen.add(future)
             pending.extend(future._asyncio_awaited_by or ())
-    return found
+            if isinstance(future, _TASKS) and _unit_of(future) == ended:
+                _task_units[future] = _current
 
 
-def end_unit(loop: Any) -> None:
-    """Records the tasks and callbacks that outlive the unit of work."""
-    if loop.is_closed():
+def adopt(task: asyncio.Task[Any], unit: int) -> None:
+    """Assigns a new task to `unit`, which `mark` returned before the task was created."""
+    if _current:
+        _task_units.setdefault(task, unit)
+        if _leftover is None and unit != _current:
+            # The task started eagerly and ended the unit, as a function of its creator might have.
+            _carry_over(asyncio.current_task(task.get_loop()), unit)
+
+
+def end_unit(loops: Iterable[Any]) -> None:
+    """Starts the next unit. Without an open loop, no work can outlive this one."""
+    global _current
+    loops = [loop for loop in loops if not loop.is_closed()]
+    if not loops or _leftover is not None:
         return
-    _dormant.update(asyncio.all_tasks(loop) - _with_awaiters(asyncio.current_task(loop)))
-    for handle in (*loop._ready, *loop._scheduled):
-        _confine(handle)
+    asyncio.Handle._run = _run  # type: ignore[method-assign, assignment]
+    running = [task for loop in loops if (task := asyncio.current_task(loop))]
+    for loop in loops:
+        for task in asyncio.all_tasks(loop):
+            _unit_of(task)
+    _current += 1
+    for task in running:
+        _task_units[task] = _current - 1
+        _carry_over(task, _current - 1)
+    mark()

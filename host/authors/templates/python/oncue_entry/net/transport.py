@@ -8,6 +8,8 @@ import ssl
 from collections.abc import Callable
 from typing import Any
 
+from .. import leftovers
+
 # The maximum number of bytes in one read.
 READ = 65536
 
@@ -16,6 +18,8 @@ class Transport(asyncio.Transport):
     def __init__(self, loop: Any, sock: Any, protocol: Any) -> None:
         super().__init__({"peername": sock.getpeername(), "sockname": sock.getsockname()})
         self._loop, self._socket, self._protocol = loop, sock, protocol
+        # The protocol's callbacks belong to the unit of work that opened the connection.
+        self._context = leftovers.capture()
         self._is_closing = self._is_reading = self._has_ended = self._has_sent_eof = False
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
@@ -35,7 +39,7 @@ class Transport(asyncio.Transport):
     def resume_reading(self) -> None:
         if not (self._is_closing or self._has_ended):
             self._is_reading = True
-            self._loop.watch(self._socket.connection.readable, self._read)
+            self._loop.watch(self._socket.connection.readable, self._read, self._context)
 
     def pause_reading(self) -> None:
         if self._is_reading:
@@ -116,7 +120,7 @@ class Transport(asyncio.Transport):
             self.pause_reading()
             self._socket.close()
             if not self._loop.is_closed():
-                self._loop.call_soon(self._report_loss, error)
+                self._loop.call_soon(self._report_loss, error, context=self._context)
 
     def _report_loss(self, error: OSError | None) -> None:
         self._protocol.connection_lost(error)
