@@ -259,6 +259,7 @@ impl Matrix {
         self.fails("keeps-failure unseen", "trapped", "unseen");
         self.fails("rejects-in-context no stock", "rejected", "no stock");
         self.fails("rejects-in-group no stock", "rejected", "no stock");
+        self.fails("defers-and-rejects no stock", "rejected", "no stock");
     }
 
     fn python_loop_serves_a_batch(&self) {

@@ -68,8 +68,9 @@ def _failure(error: BaseException) -> Failure:
     """The failure that an error stands for, in the exact types that the binding needs."""
     match error:
         case BaseExceptionGroup():
-            first, *_ = map(_failure, error.exceptions)
-            return first
+            # A deferral has no reason, so it would hide the other failures.
+            failures = [_failure(member) for member in error.exceptions]
+            return min(failures, key=lambda it: isinstance(it, Failure_Defer))
         case oncue.Reject():
             return Failure_Reject(_text(error))
         case oncue.Retry():
