@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import time
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextvars import Context
 from types import CoroutineType
 from typing import Any, TypeVar
@@ -175,6 +175,22 @@ async def run(steps: waiting.Steps[T]) -> T:
                 loop.unwatch(pollable)
 
 
+def _require_ended(tasks: Iterable[asyncio.Task[Any]]) -> None:
+    for task in tasks:
+        if not task.done() and not task.cancelling():
+            unfinished.errors.append(RuntimeError(f"{task!r} has not ended; await or cancel it"))
+
+
+def _check_other_tasks(loop: _Loop) -> None:
+    """Refuses to end a unit while another task may still have work to do for its messages."""
+    tasks = asyncio.all_tasks(loop)
+    # The creator of an eagerly started task is running too.
+    running = [it for it in tasks if getattr(it.get_coro(), "cr_running", False)]
+    if current := asyncio.current_task(loop):
+        running.append(current)
+    _require_ended(tasks - leftovers.with_awaiters(running))
+
+
 def _check_unit() -> None:
     for future in (*unfinished.instances(asyncio.Future), *futures.failed_in_python):
         # It has an exception that nobody has asked for.
@@ -182,13 +198,12 @@ def _check_unit() -> None:
             unfinished.errors.append(future.exception())
     for loop in _loops:
         loop.check()
+        _check_other_tasks(loop)
     leftovers.end_unit(_loops)
 
 
 def _check_call() -> None:
-    for task in _open:
-        if not task.done() and not task.cancelling():
-            unfinished.errors.append(RuntimeError(f"{task!r} has not ended; await or cancel it"))
+    _require_ended(_open)
     _open.clear()
 
 

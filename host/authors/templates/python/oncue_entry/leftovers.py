@@ -98,16 +98,22 @@ def capture() -> Context:
     return copy_context()
 
 
-def _carry_over(task: object, ended: int) -> None:
-    """Moves a task, and those that await it at any depth, from `ended` to the current unit."""
+def with_awaiters(tasks: Iterable[Any]) -> set[Any]:
+    """Returns `tasks`, and the futures and tasks that await them at any depth."""
     seen: set[Any] = set()
-    pending: list[Any] = [task] if task else []
+    pending = list(tasks)
     while pending:
         if (future := pending.pop()) not in seen:
             seen.add(future)
             pending.extend(future._asyncio_awaited_by or ())
-            if isinstance(future, _TASKS) and _unit_of(future) == ended:
-                _task_units[future] = _current
+    return seen
+
+
+def _carry_over(task: object, ended: int) -> None:
+    """Moves a task, and those that await it at any depth, from `ended` to the current unit."""
+    for future in with_awaiters([task] if task else []):
+        if isinstance(future, _TASKS) and _unit_of(future) == ended:
+            _task_units[future] = _current
 
 
 def adopt(task: asyncio.Task[Any], unit: int) -> None:
