@@ -116,7 +116,10 @@ class _Export:
                 locales.check_time_zone()
                 _accept(answer)
         except (Err, BaseExceptionGroup, oncue.Reject, oncue.Retry, oncue.Defer) as error:
-            raise Err(_failure(error)) from None
+            failure = _failure(error)
+            if isinstance(failure, Failure_Defer):
+                failure = _failure(BaseExceptionGroup("", [error, *unfinished.failures]))
+            raise Err(failure) from None
         finally:
             sys.stdout.flush()
             sys.stderr.flush()

@@ -131,7 +131,10 @@ class _Loop(asyncio.BaseEventLoop):
         return self.create_task(call())
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
-        unfinished.errors.append(context.get("exception") or RuntimeError(context["message"]))
+        if error := context.get("exception"):
+            _report(error)
+        else:
+            unfinished.errors.append(RuntimeError(context["message"]))
 
     def pending(self) -> list[asyncio.Handle]:
         """The callbacks that have yet to run, the next one first."""
@@ -191,11 +194,23 @@ def _check_other_tasks(loop: _Loop) -> None:
     _require_ended(tasks - leftovers.with_awaiters(running))
 
 
-def _check_unit() -> None:
+def _report(error: BaseException) -> None:
+    if isinstance(error, asyncio.CancelledError):
+        # A `gather` whose tasks were cancelled is only unfinished.
+        unfinished.errors.append(error)
+    else:
+        unfinished.fail(error)
+
+
+def _check_futures() -> None:
     for future in (*unfinished.instances(asyncio.Future), *futures.failed_in_python):
         # It has an exception that nobody has asked for.
         if future._log_traceback:
-            unfinished.errors.append(future.exception())
+            _report(future.exception())
+
+
+def _check_unit() -> None:
+    _check_futures()
     for loop in _loops:
         loop.check()
         _check_other_tasks(loop)
@@ -234,3 +249,4 @@ def install() -> None:
     futures.install()
     unfinished.unit_checks.append(_check_unit)
     unfinished.call_checks.append(_check_call)
+    unfinished.failure_checks.append(_check_futures)

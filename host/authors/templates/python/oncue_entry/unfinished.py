@@ -13,6 +13,10 @@ from typing import Any
 
 # What went wrong in this call where nobody could catch it.
 errors: list[BaseException] = []
+# The errors that a task, callback or future raised, as opposed to work that is only unfinished.
+failures: list[BaseException] = []
+# Called when the handler raises; they report the exceptions that were never retrieved to `fail`.
+failure_checks: list[Callable[[], None]] = []
 # Called at the end of each unit of work, and at the end of the call; they add to `errors`.
 unit_checks: list[Callable[[], None]] = []
 call_checks: list[Callable[[], None]] = []
@@ -26,6 +30,12 @@ def instances(kind: type) -> Iterator[Any]:
     """The objects of a class that were made since the snapshot and still exist."""
     objects = gc.get_objects()
     return compress(objects, map(kind.__subclasscheck__, map(type, objects)))
+
+
+def fail(error: BaseException) -> None:
+    """Records an exception that the handler never received. It overrides a deferral."""
+    errors.append(error)
+    failures.append(error)
 
 
 def log_discarded(error: BaseException, reason: str) -> None:
@@ -90,4 +100,7 @@ class Watch:
         if raised is None:
             _raise_first(call_checks + unit_checks)
         else:
+            # The exception may be a deferral, and the rollback forgets failed futures.
+            for check in failure_checks:
+                check()
             _rolled_back()

@@ -60,6 +60,11 @@ def _submit(executor: Any, function: Callable[..., Any], /, *args: Any, **kwargs
     return future
 
 
+def _check() -> None:
+    for error in _unread.values():
+        unfinished.fail(error)
+
+
 def install() -> None:
     pool: Any = thread.ThreadPoolExecutor
     original = pool.__init__
@@ -76,7 +81,8 @@ def install() -> None:
         executor._simulated_workers = Workers(executor._thread_name_prefix, initialize)
 
     pool.__init__, pool.submit = create, _submit
-    unfinished.unit_checks.append(lambda: unfinished.errors.extend(_unread.values()))
+    unfinished.unit_checks.append(_check)
+    unfinished.failure_checks.append(_check)
     unfinished.on_rollback.append(_unread.clear)
     # An exception at import belongs to no message, so it must not enter the snapshot.
     archive.before_packing.append(_unread.clear)
