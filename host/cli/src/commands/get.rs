@@ -59,24 +59,33 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
             .and_then(|()| durable_output::sync(context))
             .inspect_err(|_| give_back(context, args, &got))?;
     }
-    let mut first_failure = Ok(());
+    let mut failed_acks = FailedAcks::default();
     for (index, message) in got.iter().enumerate() {
         if !context.screen.is_json() {
-            let body = fetch_body(context, args, message)?;
+            let body = match fetch_body(context, args, message) {
+                Ok(body) => body,
+                Err(failure) => {
+                    if let Err(earlier) = failed_acks.into_result() {
+                        context.screen.warn_incomplete(&earlier.message);
+                    }
+                    return Err(failure);
+                }
+            };
             let printed = print(context, args, message, &body);
             if let Err(failure) = printed.and_then(|()| durable_output::sync(context)) {
                 give_back(context, args, got.get(index..).unwrap_or_default());
                 // A closed pipe exits with 0, which must not hide an earlier failed ack.
-                return first_failure.and(Err(failure));
+                return failed_acks.into_result().and(Err(failure));
             }
         }
-        if !args.keep {
-            // Keep going after a failed ack, because the other messages were printed too.
-            let acknowledged = acknowledge(context, message);
-            first_failure = first_failure.and(acknowledged);
+        // Keep going after a failed ack, because the other messages were printed too.
+        if !args.keep
+            && let Err(failure) = acknowledge(context, message)
+        {
+            failed_acks.add(&message.id, failure);
         }
     }
-    first_failure
+    failed_acks.into_result()
 }
 
 /// Long-polls until a message arrives. Returns `None` if `--wait` expires first.
@@ -208,15 +217,70 @@ fn acknowledge(context: &Context, message: &MessageJson) -> Result<(), Failure> 
     let token = message.lease.clone().unwrap_or_default().token;
     let request =
         Request::post(&["leases", &token, "ack"]).when_lost("the message may be delivered again");
-    context.client.send(request).map_err(|mut failure| {
-        let (id, cause) = (&message.id, &failure.message);
-        let outcome = match failure.code {
-            Some(Code::CommitUnknown | Code::Unreachable) => "may not have been",
-            _ => "could not be",
+    context.client.send(request).map(drop)
+}
+
+/// The messages that were printed, but whose acknowledgement failed.
+#[derive(Default)]
+struct FailedAcks {
+    /// The id of the first such message, and its error.
+    first: Option<(String, Failure)>,
+    count: u64,
+    /// Whether the host may have applied any of the acknowledgements.
+    is_uncertain: bool,
+}
+
+impl FailedAcks {
+    fn add(&mut self, id: &str, failure: Failure) {
+        self.count += 1;
+        self.is_uncertain |= matches!(failure.code, Some(Code::CommitUnknown | Code::Unreachable));
+        if self.first.is_none() {
+            self.first = Some((id.to_owned(), failure));
+        }
+    }
+
+    /// Returns the first error, if any, with the number of failed acknowledgements.
+    fn into_result(self) -> Result<(), Failure> {
+        let Some((id, mut failure)) = self.first else {
+            return Ok(());
         };
-        failure.message =
-            format!("message \"{id}\" was printed but {outcome} acknowledged: {cause}");
-        failure
-    })?;
-    Ok(())
+        let outcome = match self.is_uncertain {
+            true => "may not have been",
+            false => "could not be",
+        };
+        let cause = &failure.message;
+        failure.message = match self.count {
+            1 => format!("message \"{id}\" was printed but {outcome} acknowledged: {cause}"),
+            count => format!(
+                "{count} messages were printed but {outcome} acknowledged; the first was \
+                 \"{id}\": {cause}"
+            ),
+        };
+        Err(failure)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Code, FailedAcks, Failure};
+
+    fn report(codes: &[Code]) -> Option<String> {
+        let mut acks = FailedAcks::default();
+        for (index, code) in codes.iter().enumerate() {
+            acks.add(&format!("m{index}"), Failure::coded(*code, "cause"));
+        }
+        acks.into_result().err().map(|it| it.message)
+    }
+
+    #[test]
+    fn every_failed_acknowledgement_is_counted() {
+        assert_eq!(report(&[]), None);
+        let one = report(&[Code::NotFound]).expect("a failure");
+        assert!(one.starts_with("message \"m0\" was printed"), "{one}");
+        let many = report(&[Code::NotFound; 3]).expect("a failure");
+        assert!(many.starts_with("3 messages"), "{many}");
+        assert!(many.contains("could not be"), "{many}");
+        let mixed = report(&[Code::NotFound, Code::Unreachable]).expect("a failure");
+        assert!(mixed.contains("may not have been"), "{mixed}");
+    }
 }
