@@ -22,7 +22,7 @@ impl Panel {
         let row = |label, show: fn(&VersionView) -> String| {
             (label, show(&view.current), show(&view.next))
         };
-        let rows = vec![
+        let mut rows = vec![
             row("Version", |it| format::digest(&it.digest)),
             row("Share", |it| format!("{} %", it.share)),
             row("Handled", |it| format::count(it.handled)),
@@ -37,6 +37,13 @@ impl Panel {
                 format::count(per_call(it, it.fuel) as u64)
             }),
         ];
+        if view.next.failed > 0 {
+            // The current version's counters exclude messages that the next version failed first.
+            let handled = format::count(view.regressions);
+            let others = format::count(view.next.failed.saturating_sub(view.regressions));
+            let calls = format!("{handled} handled, {others} failed or running");
+            rows.push(("Fallback calls", calls, "-".to_owned()));
+        }
         Some(Self { view, rows })
     }
 }

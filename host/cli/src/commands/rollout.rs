@@ -73,7 +73,21 @@ fn table(rollout: &RolloutView) -> Table {
     row("fuel per call", |it| {
         format_number(per_call(it, it.fuel) as u64)
     });
+    if rollout.next.failed > 0 {
+        let calls = fallback_calls(rollout.next.failed, rollout.regressions);
+        table.row(cells!["fallback calls", calls, "-"]);
+    }
     table
+}
+
+/// Describes the current version's calls for messages that the next version failed. The current
+/// version's own counters exclude these calls.
+fn fallback_calls(calls: u64, handled: u64) -> String {
+    format!(
+        "{} handled, {} failed or running",
+        format_number(handled),
+        format_number(calls.saturating_sub(handled))
+    )
 }
 
 fn per_call(version: &VersionView, sum: u64) -> f64 {
