@@ -327,6 +327,21 @@ fn a_run_by_hand_puts_the_message_each_time_and_leaves_the_next_time() {
 }
 
 #[test]
+fn a_manual_run_clears_the_alarm_of_a_refused_run_that_was_skipped() {
+    let mut rig = hourly(&[("put", "disabled")]);
+    alter(&mut rig, &[("schedule.missed", "skip")]);
+    rig.advance(30 * MINUTE);
+    rig.advance(5 * MINUTE);
+    let handle = rig.handle.clone();
+    assert!(rig.ask(handle.queues().run_schedule(name("q"))).is_err());
+    alter(&mut rig, &[("put", "enabled")]);
+    rig.advance(1_000);
+    assert_eq!(alarms(&mut rig), ["schedule-refused"]);
+    rig.ask(handle.queues().run_schedule(name("q"))).unwrap();
+    assert_eq!(alarms(&mut rig), [""; 0]);
+}
+
+#[test]
 fn a_step_of_ninety_minutes_is_stored_and_shown_with_a_warning() {
     let mut rig = hourly(&[]);
     alter(&mut rig, &[("schedule", "*/90 * * * *")]);

@@ -4,6 +4,7 @@
 //! The message's id is committed with the put in a separate row, so that a manual run never changes
 //! the schedule's stored progress.
 
+use oncue_core::alarm::Alarm;
 use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
@@ -54,7 +55,11 @@ pub(crate) fn run_schedule(
         ..Unit::default()
     };
     let staged = Staged::write(vec![last_run_row(&queue, Some(id))]);
-    Ok(staged.with(work).freezing(&queue).then(move |manager, _| {
+    let staged = staged.with(work).freezing(&queue);
+    Ok(staged.then(move |manager, now| {
+        // If a scheduled put is still being retried, its next refusal raises the alarm again.
+        let cx = &mut manager.cx;
+        cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, None, now);
         manager.schedules.last_runs.insert(queue, id);
         Ok(id)
     }))
