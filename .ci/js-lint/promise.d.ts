@@ -6,3 +6,4 @@ export function wait(
   fulfilled: (value: any) => void,
   rejected: (reason: any) => void,
 ): void;
+export function begin(promise: unknown, place: string | undefined, start: () => void): void;

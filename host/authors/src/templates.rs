@@ -120,6 +120,7 @@ macro_rules! with_quickjs {
             text!("oncue/collation.js", "quickjs/collation.js"),
             text!("oncue/componentize.js", "quickjs/componentize.js"),
             text!("oncue/entry.js", "quickjs/entry.js"),
+            text!("oncue/frames.js", "quickjs/frames.js"),
             text!("oncue/globals.js", "quickjs/globals.js"),
             text!("oncue/integers.js", "quickjs/integers.js"),
             text!("oncue/interfaces.js", "quickjs/interfaces.js"),

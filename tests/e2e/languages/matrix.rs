@@ -251,6 +251,13 @@ impl Matrix {
         }
     }
 
+    fn javascript_calls_are_awaited(&self) {
+        for body in ["forgets-await x", "forgets-caught x"] {
+            self.fails(body, "trapped", "async function at leftovers.js:");
+        }
+        assert_eq!(self.answer("abandons x"), "x");
+    }
+
     fn python_drops_no_work(&self) {
         for case in ["leaves-timer", "runner", "thread"] {
             assert_eq!(self.answer(&format!("{case} done")), "done");
@@ -356,7 +363,11 @@ fn javascript(add_dependency: &str) {
     assert_eq!(matrix.answer("measures time"), "true");
     assert_eq!(matrix.answer("races-number x"), "TypeError");
     matrix.fails("compiles-await x", "trapped", "await is not supported");
+    matrix.javascript_calls_are_awaited();
     matrix.commit_refuses_unfinished_work();
+    matrix.javascript_calls_are_awaited();
+    let allowed = ["loaded", "then", "all", "executor", "generator"];
+    matrix.leftover_work_cannot_act(&["woken", "loser", "dispatched"], &allowed);
     let refused = ["timer", "nested", "caught", "listener", "continuation"];
     matrix.leftover_work_cannot_act(&refused, &["timer", "signal"]);
     matrix.leftover_work_cannot_act(&["race"], &["callee"]);

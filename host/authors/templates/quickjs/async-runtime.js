@@ -1,15 +1,18 @@
 // Everything that the code from build/lowering.js calls. In the generator that holds the body of an
 // async function, each `await` is a `yield`.
 
-import { Promise, wait } from "./promise.js";
+import { Promise, begin, wait } from "./promise.js";
 
 export { Delegation, Loop, Yield, generate } from "./async-iteration.js";
 
 /**
- * Calls an async function.
- * @type {(receiver: unknown, values: unknown[], body: Function) => Promise<unknown>}
+ * Calls an async function. Only a function of the project's own files has a `place`.
+ * @param {unknown} receiver
+ * @param {unknown[]} values
+ * @param {Function} body
+ * @param {string} [place]
  */
-export function call(receiver, values, body) {
+export function call(receiver, values, body, place) {
   const { promise, resolve, reject } = Promise.withResolvers();
   /** @type {Generator} */
   let generator;
@@ -26,7 +29,7 @@ export function call(receiver, values, body) {
     return result.done ? resolve(result.value) : wait(result.value, fulfilled, rejected);
   };
   const [fulfilled, rejected] = [resume("next"), resume("throw")];
-  fulfilled();
+  begin(promise, place, fulfilled);
   return promise;
 }
 

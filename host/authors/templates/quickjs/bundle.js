@@ -69,6 +69,16 @@ function originsOf({ code, map }) {
   return { files: [...files.keys()], pages, pageSize: LINES_PER_PAGE };
 }
 
+/** Returns the function that gives the origin of a line, unless a package or the kit wrote it. */
+function ownPlaces({ map }) {
+  const sourceMap = new SourceMap(map);
+  return (line) => {
+    const { generatedLine, originalSource, originalLine } = sourceMap.findEntry(line, Infinity);
+    const isOwn = generatedLine === line && !/^oncue[/:]|node_modules\//.test(originalSource);
+    return isOwn ? `${originalSource}:${originalLine + 1}` : undefined;
+  };
+}
+
 /** Returns the result of `work`, or prints its error and fails the build. */
 function orExit(work) {
   try {
@@ -99,7 +109,9 @@ if (errors.length > 0) process.exit(1);
 
 // Bundled apart, so that it is in the snapshot even when the handler's modules are not.
 const features = featuresOf(handler.code).map((module) => `import "./${module}";`);
-handler.code = orExit(() => lowerAsync(restoreNames(handler.code, "commonjs"), "commonjs"));
+handler.code = orExit(() =>
+  lowerAsync(restoreNames(handler.code, "commonjs"), "commonjs", ownPlaces(handler)),
+);
 const binding = new URL("../node_modules/componentize-qjs/package.json", import.meta.url);
 const runtime = await bundle({
   stdin: {

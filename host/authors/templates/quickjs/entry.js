@@ -2,6 +2,7 @@
 // message commits only when all of the handler's work, awaited or not, has ended well.
 
 import "./globals.js";
+import { requireAwaited } from "./frames.js";
 import { fromBinding } from "./integers.js";
 import { guardResources, hostInterface } from "./interfaces.js";
 import { runToEnd, unfinished, unit } from "./loop.js";
@@ -46,11 +47,13 @@ export function start(evaluate, interfaces, origins) {
   }
   const exported = (name, convert) => ({
     handle(input) {
-      unit.number++;
       try {
-        const returned = (handlers ??= load())[name].handle(convert ? convert(input) : input);
+        handlers ??= load();
+        unit.number++;
+        const returned = handlers[name].handle(convert ? convert(input) : input);
         if (returned === undefined) runToEnd(hasReturned);
         else finish(returned);
+        requireAwaited(unit.number + 1);
       } catch (thrown) {
         throw forTheHost(thrown, origins);
       }

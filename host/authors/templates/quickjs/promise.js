@@ -1,6 +1,7 @@
 // Promises whose reactions run in loop.js: the engine's own queue cannot be run from JavaScript.
 
-import { captureUnit, queueMicrotask, scheduler, unhandled } from "./loop.js";
+import { Frame, suspended } from "./frames.js";
+import { enqueue, leftover, leftoverFor, runAs, scheduler, unhandled, unit } from "./loop.js";
 
 const { withResolvers } = globalThis.Promise;
 
@@ -13,16 +14,35 @@ const speciesOf = (promise) => promise.constructor?.[Symbol.species] ?? Promise;
  */
 export let wait;
 
+/** Returns the frame of a new promise, for the function or callback that will settle it. */
+let claimFrame;
+
+/** Runs `start`, the first step of the async function at `place` that will settle `promise`. */
+export function begin(promise, place, start) {
+  const frame = claimFrame(promise);
+  if (place) {
+    frame.place = place;
+    if (unit.number > 0 && !leftover) suspended.add(frame);
+  }
+  runAs(leftover, frame, start);
+}
+
 export class Promise {
   #state = "pending";
   #value;
   #reactions = [];
+  #frame = new Frame();
   /** The timer that its executor set, if it set just one, and the races that it runs in. */
   #timer;
   #races;
 
   static {
     const { resolve } = this;
+    claimFrame = (promise) => {
+      const frame = #frame in promise ? promise.#frame : new Frame();
+      frame.isRelay = false;
+      return frame;
+    };
     wait = (value, fulfilled, rejected) => {
       let promise;
       try {
@@ -30,7 +50,7 @@ export class Promise {
       } catch (error) {
         return rejected(error);
       }
-      return promise.#subscribe(() =>
+      return promise.#subscribe(Frame.current, () =>
         (promise.#state === "fulfilled" ? fulfilled : rejected)(promise.#value),
       );
     };
@@ -39,14 +59,20 @@ export class Promise {
   constructor(executor) {
     if (typeof executor !== "function") throw new TypeError("a promise needs a function");
     const last = scheduler?.lastTimer;
-    this.#follow(executor);
+    const outer = Frame.current;
+    Frame.current = this.#frame;
+    try {
+      this.#follow(executor);
+    } finally {
+      Frame.current = outer;
+    }
     if (scheduler?.lastTimer === last + 1) this.#timer = scheduler.timers.get(last + 1);
   }
 
   // oxlint-disable-next-line no-thenable -- this is a promise
   then(onFulfilled, onRejected) {
     const { promise, resolve, reject } = withResolvers.call(speciesOf(this));
-    this.#subscribe(() => {
+    this.#subscribe(claimFrame(promise), () => {
       const isFulfilled = this.#state === "fulfilled";
       const callback = isFulfilled ? onFulfilled : onRejected;
       try {
@@ -59,10 +85,38 @@ export class Promise {
     return promise;
   }
 
-  #subscribe(react) {
+  /** Registers `react`, which belongs to the current unit of work whoever settles this promise. */
+  #subscribe(frame, react) {
     unhandled.delete(this);
-    if (this.#state !== "pending") queueMicrotask(react);
-    else this.#reactions.push(scheduler ? captureUnit().bind(null, react) : react);
+    if (this.#state !== "pending") return enqueue(leftover, frame, react);
+    frame?.waitFor(this.#frame);
+    return void this.#reactions.push({ owner: leftover, number: unit.number, frame, react });
+  }
+
+  /** Calls one of the language's combinators, whose result waits for all of its operands. */
+  static #combine(combine) {
+    const frame = new Frame();
+    frame.isCombinator = true;
+    let result;
+    runAs(leftover, frame, () => (result = combine()));
+    if (!(#frame in result) || result.#state !== "pending") frame.settle();
+    else {
+      result.#frame.settle();
+      result.#frame = frame;
+    }
+    return result;
+  }
+
+  static all(iterable) {
+    return Promise.#combine(() => super.all(iterable));
+  }
+
+  static allSettled(iterable) {
+    return Promise.#combine(() => super.allSettled(iterable));
+  }
+
+  static any(iterable) {
+    return Promise.#combine(() => super.any(iterable));
   }
 
   static resolve(value) {
@@ -78,7 +132,7 @@ export class Promise {
     } catch (error) {
       return this.reject(error);
     }
-    const race = super.race(entrants);
+    const race = Promise.#combine(() => super.race(entrants));
     for (const entrant of entrants.filter((it) => it instanceof Promise && it.#timer)) {
       const races = (entrant.#races ??= []);
       races.push(race);
@@ -109,8 +163,10 @@ export class Promise {
     try {
       if (value === this) throw new TypeError("a promise cannot be resolved with itself");
       const then = Object(value) === value ? value.then : undefined;
-      if (typeof then === "function") queueMicrotask(() => this.#follow(then.bind(value)));
-      else this.#settle("fulfilled", value);
+      if (typeof then === "function") {
+        this.#frame.isRelay = true;
+        enqueue(leftover, this.#frame, () => this.#follow(then.bind(value)));
+      } else this.#settle("fulfilled", value);
     } catch (error) {
       this.#settle("rejected", error);
     }
@@ -120,7 +176,11 @@ export class Promise {
     this.#state = state;
     this.#value = value;
     if (state === "rejected" && this.#reactions.length === 0) unhandled.set(this, value);
-    for (const react of this.#reactions.splice(0)) queueMicrotask(react);
+    this.#frame.settle();
+    if (this.#reactions.length === 0) return;
+    for (const { owner, number, frame, react } of this.#reactions.splice(0)) {
+      enqueue(owner ?? leftoverFor(number, frame, this.#frame), frame, react);
+    }
   }
 }
 

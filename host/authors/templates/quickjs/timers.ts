@@ -3,7 +3,7 @@
 import { timeLeft } from "oncue:handler/budget@0.1.0";
 import { now, subscribeDuration } from "wasi:clocks/monotonic-clock@0.2.12";
 import { toBinding } from "./integers.js";
-import { leftover, runAs, runMicrotasks, setScheduler, unhandled, unit } from "./loop.js";
+import { captureUnit, runMicrotasks, setScheduler, unhandled } from "./loop.js";
 import { needInstance } from "./snapshot.js";
 
 const NANOSECONDS_PER_MILLISECOND = 1e6;
@@ -63,12 +63,6 @@ function waitUntilDue(timer: Timer, hasEnded: boolean): void {
   pollable[Symbol.dispose]();
 }
 
-/** Wraps a timer's callback, so that it cannot act in a later unit of work than the current one. */
-function confine(callback: () => void, blameTimer: () => Error): () => void {
-  const [owner, number] = [leftover, unit.number];
-  return () => runAs(owner ?? (number === unit.number ? null : blameTimer), callback);
-}
-
 /** Returns the error for a timer whose work tries to act in a later unit of work. */
 function blameLeftover({ origin, period }: Timer): Error {
   origin.message =
@@ -89,7 +83,8 @@ class Scheduler {
     const period = Math.max(Number(delay) || 0, 0);
     const due = elapsed() + period;
     const id = ++this.lastTimer;
-    const run = confine(callback, () => blameLeftover(timer));
+    const enter = captureUnit(() => blameLeftover(timer));
+    const run = (): void => enter(callback);
     const timer: Timer = { id, due, period, kind, run, origin: new Error() };
     this.timers.set(id, timer);
     return timer;

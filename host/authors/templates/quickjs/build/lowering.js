@@ -12,6 +12,7 @@ import { parse, tokTypes, tokenizer } from "acorn";
 
 /** @typedef {any} Node A node of the syntax tree, in the ESTree format. */
 /** @typedef {{ start: number, end: number, text: string }} Edit */
+/** @typedef {(line: number) => string | undefined} PlaceOf */
 
 /**
  * Describes the code around a node. Each set collects the `CAPTURES` that a rewritten function
@@ -68,9 +69,15 @@ class Rewriter {
   /** @type {Edit[]} */
   #edits = [];
 
-  /** @param {string} code */
-  constructor(code) {
+  #placeOf;
+
+  /**
+   * @param {string} code
+   * @param {PlaceOf} [placeOf]
+   */
+  constructor(code, placeOf) {
     this.#code = code;
+    this.#placeOf = placeOf;
   }
 
   /** Returns the code with all edits applied. */
@@ -204,7 +211,9 @@ class Rewriter {
     const own = new Set();
     const inner = isArrow ? { lexical: lexical ?? own, home: home ?? own } : { home: own };
     this.#children(node, parent, { ...inner, isAsyncGenerator: node.generator });
-    this.#edit(node.end, node.expression ? "); }); }" : "); }");
+    const place = node.generator ? undefined : this.#placeOf?.(node.loc.start.line - 1);
+    const last = place ? `, ${JSON.stringify(place)}` : "";
+    this.#edit(node.end, `${node.expression ? "); }" : ""}${last}); }`);
 
     // Placeholders keep the function's `length`.
     const names = [];
@@ -265,9 +274,11 @@ class Rewriter {
  * Returns `code` without async functions. `code` is the output of esbuild, and is not minified.
  * @param {string} code
  * @param {"commonjs" | "module"} sourceType
+ * @param {PlaceOf} [placeOf] Returns the origin of a line, if that is in the project's own files.
  */
-export function lowerAsync(code, sourceType) {
-  const rewriter = new Rewriter(code);
-  rewriter.visit(parse(code, { ecmaVersion: "latest", sourceType }), null, {});
+export function lowerAsync(code, sourceType, placeOf) {
+  const rewriter = new Rewriter(code, placeOf);
+  const locations = placeOf !== undefined;
+  rewriter.visit(parse(code, { ecmaVersion: "latest", sourceType, locations }), null, {});
   return rewriter.result();
 }
