@@ -252,7 +252,7 @@ impl Matrix {
     }
 
     fn javascript_calls_are_awaited(&self) {
-        for body in ["forgets-await x", "forgets-caught x"] {
+        for body in ["forgets-await x", "forgets-caught x", "forgets-then x"] {
             self.fails(body, "trapped", "async function at leftovers.js:");
         }
         assert_eq!(self.answer("abandons x"), "x");
@@ -404,7 +404,8 @@ fn python_is_never_wrong_quietly() {
     matrix.python_loop_serves_a_batch();
     matrix.any_reason_is_kept();
     matrix.commit_refuses_unfinished_work();
-    let refused = ["cancel", "timeout", "creator", "constructed", "idle"];
+    let refused = ["cancel", "timeout", "constructed", "idle"];
+    matrix.fails("commits-early x", "trapped", "has not ended");
     matrix.leftover_work_cannot_act(&refused, &["timeout", "group"]);
     matrix.leftover_work_cannot_act(&["worker"], &["worker", "contexts"]);
     matrix.python_leftovers_stay_refused_however_woken();

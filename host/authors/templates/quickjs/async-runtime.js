@@ -33,6 +33,20 @@ export function call(receiver, values, body, place) {
   return promise;
 }
 
+/** @param {unknown} value */
+function* awaits(value) {
+  yield value;
+}
+
+/**
+ * Treats the discarded result of a `then` call like an async function that was not awaited.
+ * @param {unknown} result
+ * @param {string} place
+ */
+export function track(result, place) {
+  if (result instanceof Promise) call(undefined, [result], awaits, place);
+}
+
 /**
  * Returns the objects that stand for `super`: one for calls, and one for every other use.
  * @param {() => unknown} receiver

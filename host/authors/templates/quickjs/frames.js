@@ -67,8 +67,8 @@ export function requireAwaited(next) {
     const below = reachable(frame, (it) => it.sources);
     if (below.some((it) => it.isRelay && it.hasTrigger)) continue;
     const problem =
-      `the async function at ${frame.place} is still waiting at the commit, so the rest of ` +
-      "its work is not part of this unit of work; await its call, and settle what it waits for";
+      `the callback or async function at ${frame.place} is still waiting at the commit, so its ` +
+      "work is not part of this unit of work; await its call, and settle what it waits for";
     // A hand-written race or timeout may have abandoned the function on purpose.
     const isCertain = !above.some((it) => it.isSettled) && !below.some((it) => it.hasTrigger);
     if (isCertain) throw new Error(problem);

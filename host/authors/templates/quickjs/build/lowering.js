@@ -58,6 +58,18 @@ function isPrototypeProbe(node, { callee }) {
 /** @type {(node: Node) => boolean} */
 const isMethod = (node) => node.type === "MethodDefinition" || node.method === true;
 
+/**
+ * Returns whether `node` is a call of `then`, or of `catch` or `finally` on such a call.
+ * @type {(node: Node) => boolean}
+ */
+function isThenChain(node) {
+  if (node.type === "ChainExpression") return isThenChain(node.expression);
+  if (node.type !== "CallExpression" || node.callee.computed) return false;
+  const name = node.callee.property?.name;
+  if (name === "catch" || name === "finally") return isThenChain(node.callee.object);
+  return name === "then";
+}
+
 /** @type {(node: Node) => Node} */
 function withoutLabels(node) {
   return node.type === "LabeledStatement" ? withoutLabels(node.body) : node;
@@ -112,6 +124,8 @@ class Rewriter {
       case "FunctionExpression":
       case "ArrowFunctionExpression":
         return this.#function(node, parent, scope);
+      case "ExpressionStatement":
+        return this.#statement(node, parent, scope);
       case "StaticBlock":
         return this.#children(node, parent, {});
       case "AwaitExpression":
@@ -153,6 +167,19 @@ class Rewriter {
         if (child?.type) this.visit(child, node, inner, parent);
       }
     }
+  }
+
+  /**
+   * Makes the runtime track a `then` call of the project's own files whose result is discarded.
+   * @type {(node: Node, parent: Node, scope: Scope) => void}
+   */
+  #statement(node, parent, scope) {
+    const { expression } = node;
+    const chain = expression.operator === "void" ? expression.argument : expression;
+    const place = isThenChain(chain) && this.#placeOf?.(chain.loc.start.line - 1);
+    if (place) this.#edit(chain.start, `${RUNTIME}.track(`);
+    this.#children(node, parent, scope);
+    if (place) this.#edit(chain.end, `, ${JSON.stringify(place)})`);
   }
 
   /**
