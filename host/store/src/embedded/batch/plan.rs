@@ -187,19 +187,24 @@ impl Batch {
             let record = dead_record.as_ref().map(Option::as_deref);
             self.plan_move(&info, &placement, to, record);
         }
-        let target = to.map(|(queue, _)| queue);
-        if target != Some(info.queue) {
-            *self.depths.entry(info.queue).or_default() -= 1;
-            if let Some(queue) = target {
-                *self.depths.entry(queue).or_default() += 1;
-            }
-        }
+        self.count_move(info.queue, to.map(|(queue, _)| queue));
         let dead_letter = if info.persistent { None } else { dead_record };
         self.effects.push(Effect::Settled {
             sequence,
             to,
             dead_letter,
         });
+    }
+
+    /// Updates the depths for a message of `source` that ends on `target`, or is removed.
+    #[inline]
+    fn count_move(&mut self, source: QueueNo, target: Option<QueueNo>) {
+        if target != Some(source) {
+            *self.depths.entry(source).or_default() -= 1;
+            if let Some(queue) = target {
+                *self.depths.entry(queue).or_default() += 1;
+            }
+        }
     }
 
     pub(crate) fn plan_put(
