@@ -87,7 +87,8 @@ alarms! {
     ScheduleRefused = "schedule-refused",
         "enable puts on the queue, or drain the queue; the host retries the refused put until the \
          schedule's next run is due. With schedule.missed=skip, it gives up after a minute, so use \
-         oncue schedule run to make up for the run";
+         oncue schedule run to make up for the run. Do that only once the log says that the put \
+         was skipped, because a manual run does not replace a retry";
     /// A plugin was refused and quarantined.
     Quarantined = "quarantined",
         "see oncue plugin show {name} for the reason. If the reason includes a fix, follow it. \

@@ -342,6 +342,18 @@ fn a_manual_run_clears_the_alarm_of_a_refused_run_that_was_skipped() {
 }
 
 #[test]
+fn a_skipped_run_stays_skipped_after_a_restart() {
+    let mut rig = hourly(&[("put", "disabled")]);
+    alter(&mut rig, &[("schedule.missed", "skip")]);
+    rig.advance(30 * MINUTE);
+    rig.advance(5 * MINUTE);
+    alter(&mut rig, &[("put", "enabled"), ("schedule.missed", "once")]);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.advance(1_000);
+    assert_eq!(rig.depth("q"), 0);
+}
+
+#[test]
 fn a_step_of_ninety_minutes_is_stored_and_shown_with_a_warning() {
     let mut rig = hourly(&[]);
     alter(&mut rig, &[("schedule", "*/90 * * * *")]);

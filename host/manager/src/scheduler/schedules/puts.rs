@@ -57,8 +57,9 @@ enum ScheduleAction {
     /// The queue is still being scanned for earlier scheduled messages, to avoid overlapping runs.
     /// The scan continues in the next scheduler iteration.
     Search(Search),
-    /// Marks the scheduled time as completed without putting a message.
-    Skip(Timestamp),
+    /// Marks the scheduled time as completed without putting a message, and advances the schedule
+    /// to the given `Position`.
+    Skip(Timestamp, Position),
     /// The scheduled message cannot be put now, for the given reason.
     Refused(String),
     /// Puts the scheduled message and advances the schedule to the given `Position`.
@@ -97,11 +98,17 @@ impl Schedules {
                     self.searches.insert(queue, search);
                 }
                 ScheduleAction::Wait(look) => self.look_at(&queue, look),
-                ScheduleAction::Skip(at) => {
+                ScheduleAction::Skip(at, position) => {
                     tracing::info!(%queue, missed = at.0,
                         "skipped a scheduled put whose time was missed, as the schedule is \
                          configured to do (the field \"missed\" is that time, in Unix \
                          milliseconds)");
+                    // Otherwise a restart would make the run due again. Nothing waits for the
+                    // result, and the next run stores a later position.
+                    drop(cx.shared.store.commit(Unit {
+                        records: vec![row(RecordKind::Host, &row_name(&queue), &position)],
+                        ..Unit::default()
+                    }));
                     self.done(&queue, at, wall);
                     if could_put(&cx.shared, &queue) {
                         // Otherwise the alarm would stay active until the next run, although the
@@ -187,7 +194,7 @@ impl Schedules {
         }
         let is_late = now.since(due.at) > IN_TIME + now.since(search.began).min(SEARCH_TIMEOUT);
         if schedule.missed == Missed::Skip && is_late {
-            return ScheduleAction::Skip(due.at);
+            return ScheduleAction::Skip(due.at, known.position.done(due.at));
         }
         if schedule.overlap == Overlap::Skip {
             let latest = self.latest_run(&catalog.shared, queue);
