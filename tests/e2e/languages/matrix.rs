@@ -252,8 +252,9 @@ impl Matrix {
     }
 
     fn javascript_calls_are_awaited(&self) {
-        for body in ["forgets-await x", "forgets-caught x", "forgets-then x"] {
-            self.fails(body, "trapped", "async function at leftovers.js:");
+        for case in ["await", "caught", "then", "finally", "event", "fired"] {
+            let body = format!("forgets-{case} x");
+            self.fails(&body, "trapped", "async function at leftovers.js:");
         }
         assert_eq!(self.answer("abandons x"), "x");
     }
@@ -366,6 +367,7 @@ fn javascript(add_dependency: &str) {
     matrix.javascript_calls_are_awaited();
     matrix.commit_refuses_unfinished_work();
     matrix.javascript_calls_are_awaited();
+    matrix.fails("commits-early x", "trapped", "is still waiting");
     let allowed = ["loaded", "then", "all", "executor", "generator"];
     matrix.leftover_work_cannot_act(&["woken", "loser", "dispatched"], &allowed);
     let refused = ["timer", "nested", "caught", "listener", "continuation"];

@@ -18,7 +18,7 @@ export class Frame {
   // - `place`, the file and line of an async function in the project's own files;
   // - `continuesIn`, the unit into which a commit or backout has carried the frame;
   // - `isCombinator`, for `Promise.race` and the like;
-  // - `hasTrigger`, if the frame has set a timer or added a listener.
+  // - `droppable`, the number of its abort listeners and of its timers that have not fired.
 
   constructor() {
     if (this.parent?.isRelay) this.parent.waitFor(this);
@@ -43,6 +43,21 @@ export class Frame {
 /** The async functions of the project's own files that began in this unit and have not ended. */
 export const suspended = new Set();
 
+/**
+ * Records that the running code waits for something that may deliberately never happen. Returns a
+ * function to call if it does happen.
+ */
+export function mayBeDropped() {
+  const frame = Frame.current;
+  if (!frame) return () => {};
+  frame.droppable = (frame.droppable ?? 0) + 1;
+  let isCounted = true;
+  return () => {
+    if (isCounted) frame.droppable--;
+    isCounted = false;
+  };
+}
+
 /** Returns `first` and the frames that can be reached from it through `next`. */
 function reachable(first, next) {
   const found = new Set([first]);
@@ -63,14 +78,14 @@ export function requireAwaited(next) {
   for (const frame of suspended) {
     if (frame.continuesIn === next) continue;
     const above = reachable(frame, (it) => it.waiters);
-    if (above.some((it) => it.continuesIn === next || (it.isCombinator && it.isSettled))) continue;
+    if (above.some((it) => it.isCombinator && it.isSettled)) continue;
     const below = reachable(frame, (it) => it.sources);
-    if (below.some((it) => it.isRelay && it.hasTrigger)) continue;
+    if (below.some((it) => it.isRelay && it.droppable > 0)) continue;
     const problem =
       `the callback or async function at ${frame.place} is still waiting at the commit, so its ` +
       "work is not part of this unit of work; await its call, and settle what it waits for";
     // A hand-written race or timeout may have abandoned the function on purpose.
-    const isCertain = !above.some((it) => it.isSettled) && !below.some((it) => it.hasTrigger);
+    const isCertain = !above.some((it) => it.isSettled) && !below.some((it) => it.droppable > 0);
     if (isCertain) throw new Error(problem);
     console.warn(problem);
   }

@@ -75,7 +75,6 @@ export function captureUnit(blame) {
   const [owner, frame] = [leftover, Frame.current];
   // A timer from module load runs in the first call.
   const number = blame ? Math.max(unit.number, 1) : unit.number;
-  if (frame) frame.hasTrigger = true;
   return (task) => {
     const late = leftoverFor(number);
     runAs(owner ?? (late && (blame ?? late)), frame, task);

@@ -2,6 +2,7 @@
 
 import { timeLeft } from "oncue:handler/budget@0.1.0";
 import { now, subscribeDuration } from "wasi:clocks/monotonic-clock@0.2.12";
+import { mayBeDropped } from "./frames.js";
 import { toBinding } from "./integers.js";
 import { captureUnit, runMicrotasks, setScheduler, unhandled } from "./loop.js";
 import { needInstance } from "./snapshot.js";
@@ -84,7 +85,11 @@ class Scheduler {
     const due = elapsed() + period;
     const id = ++this.lastTimer;
     const enter = captureUnit(() => blameLeftover(timer));
-    const run = (): void => enter(callback);
+    const noteFiring = mayBeDropped();
+    const run = (): void => {
+      noteFiring();
+      enter(callback);
+    };
     const timer: Timer = { id, due, period, kind, run, origin: new Error() };
     this.timers.set(id, timer);
     return timer;

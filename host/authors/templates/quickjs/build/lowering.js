@@ -59,15 +59,26 @@ function isPrototypeProbe(node, { callee }) {
 const isMethod = (node) => node.type === "MethodDefinition" || node.method === true;
 
 /**
- * Returns whether `node` is a call of `then`, or of `catch` or `finally` on such a call.
+ * Returns whether `node` is a call of `then` or `finally`, or of `catch` on such a call.
  * @type {(node: Node) => boolean}
  */
 function isThenChain(node) {
   if (node.type === "ChainExpression") return isThenChain(node.expression);
   if (node.type !== "CallExpression" || node.callee.computed) return false;
   const name = node.callee.property?.name;
-  if (name === "catch" || name === "finally") return isThenChain(node.callee.object);
-  return name === "then";
+  return name === "catch" ? isThenChain(node.callee.object) : name === "then" || name === "finally";
+}
+
+/**
+ * Returns the expressions whose value is discarded if the value of `node` is.
+ * @type {(node: Node) => Node[]}
+ */
+function discarded(node) {
+  if (node.operator === "void") return discarded(node.argument);
+  if (node.type === "LogicalExpression") return discarded(node.right);
+  if (node.type === "SequenceExpression") return node.expressions.flatMap(discarded);
+  if (node.type !== "ConditionalExpression") return [node];
+  return [node.consequent, node.alternate].flatMap(discarded);
 }
 
 /** @type {(node: Node) => Node} */
@@ -174,12 +185,13 @@ class Rewriter {
    * @type {(node: Node, parent: Node, scope: Scope) => void}
    */
   #statement(node, parent, scope) {
-    const { expression } = node;
-    const chain = expression.operator === "void" ? expression.argument : expression;
-    const place = isThenChain(chain) && this.#placeOf?.(chain.loc.start.line - 1);
-    if (place) this.#edit(chain.start, `${RUNTIME}.track(`);
+    const tracked = discarded(node.expression).flatMap((chain) => {
+      const place = isThenChain(chain) && this.#placeOf?.(chain.loc.start.line - 1);
+      return place ? [{ chain, place }] : [];
+    });
+    for (const { chain } of tracked) this.#edit(chain.start, `${RUNTIME}.track(`);
     this.#children(node, parent, scope);
-    if (place) this.#edit(chain.end, `, ${JSON.stringify(place)})`);
+    for (const { chain, place } of tracked) this.#edit(chain.end, `, ${JSON.stringify(place)})`);
   }
 
   /**

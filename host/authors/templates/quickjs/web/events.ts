@@ -1,5 +1,6 @@
 // Events and abort signals. The timeout of a signal is a weak timer, so it never delays a commit.
 
+import { mayBeDropped } from "../frames.js";
 import { captureUnit, queueMicrotask } from "../loop.js";
 import { elapsed, scheduler } from "../timers.ts";
 import { milliseconds } from "../values.js";
@@ -72,6 +73,7 @@ export class EventTarget {
     const { once = false, signal = undefined } = (typeof options === "object" && options) || {};
     const listeners = this.#listeners.get(type) ?? new Map<Listener, Registration>();
     if (!listener || signal?.aborted) return;
+    if (this instanceof AbortSignal) mayBeDropped();
     const [known, enter] = [listeners.get(listener), captureUnit()];
     if (known) {
       known.enter = enter;
