@@ -122,7 +122,7 @@ fn of_server(error: &DbError) -> io::Error {
             ErrorKind::Other,
             "check that --store names the right database and schema. If both are correct, the \
              store's tables are missing, and only then should you restore the whole store from a \
-             backup",
+             backup. If a host is still running, take a new backup from it first",
         ),
         _ => return io::Error::other(message),
     };
