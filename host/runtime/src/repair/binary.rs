@@ -134,15 +134,23 @@ impl<'a> Binary<'a> {
     /// imported functions.
     pub(super) fn prepend(&mut self, function: usize, instructions: &[u8]) -> Option<()> {
         let bodies: Vec<FunctionBody<'_>> = self.items(SectionId::Code)?;
+        let body = bodies.get(function)?;
+        let bytes = body.as_bytes();
+        let operators = body.get_binary_reader_for_operators().ok()?;
+        let (locals, rest) = bytes.split_at(bytes.len() - operators.bytes_remaining());
+        self.replace_body(function, &[locals, instructions, rest].concat())
+    }
+
+    /// Replaces the locals and instructions of a function. `function` is its position, not counting
+    /// imported functions.
+    pub(super) fn replace_body(&mut self, function: usize, replacement: &[u8]) -> Option<()> {
+        let bodies: Vec<FunctionBody<'_>> = self.items(SectionId::Code)?;
         let mut code = encoded(&bodies.len());
         for (position, body) in bodies.iter().enumerate() {
-            let bytes = body.as_bytes();
             if position == function {
-                let operators = body.get_binary_reader_for_operators().ok()?;
-                let (locals, rest) = bytes.split_at(bytes.len() - operators.bytes_remaining());
-                [locals, instructions, rest].concat().encode(&mut code);
+                replacement.encode(&mut code);
             } else {
-                bytes.encode(&mut code);
+                body.as_bytes().encode(&mut code);
             }
         }
         self.replace(SectionId::Code, code)

@@ -1,9 +1,10 @@
 //! Corrects what some toolchains build wrongly, before a component is compiled: faults with which
 //! a handler would commit a wrong result, and which its author cannot see in the source.
 //!
-//! [`go`] keeps Go's heap and the WASI adapter apart; [`quickjs`] seeds random numbers and ends a
-//! handler whose promises would be dropped. Any other component passes unchanged. The result is
-//! validated and sandboxed like the original: nothing here is trusted.
+//! [`go`] keeps Go's heap and the WASI adapter apart; [`quickjs`] seeds random numbers, corrects
+//! bigint comparisons and ends a handler whose promises would be dropped. Any other component
+//! passes unchanged. The result is validated and sandboxed like the original: nothing here is
+//! trusted.
 //!
 //! Each guard recognises its toolchain separately from the internals that it patches. A component
 //! of that toolchain which the patch does not fit is reported by [`unguarded`].
@@ -23,7 +24,7 @@ pub(crate) mod quickjs;
 ///
 /// Increment it when you change the output of this module, `merge`, `plugin::adapt` or
 /// `plugin::introspect`, or when you change the WASI adapter.
-pub(crate) const VERSION: u32 = 4;
+pub(crate) const VERSION: u32 = 5;
 
 /// The maximum depth to which nested components are searched for Go and QuickJS modules to patch.
 /// Composing components normally creates only a few levels.

@@ -23,7 +23,7 @@ fn a_change_of_the_adaptation_comes_with_a_new_version() {
     assert_eq!(
         (VERSION, made.as_str()),
         (
-            4,
+            5,
             "1a99de9c1ba4e782ebc9c2e66c495a9ad1e2b57c6177bf3c5902a29c476bb363"
         ),
         "caches hold what the version before made: raise VERSION, then note both here"
@@ -101,6 +101,10 @@ const QUICKJS: &str = r#"(component (core module
   (func $then (param i32 i64 i32 i32) (result i32)
     (call $enqueue (local.get 0) (local.get 0) (local.get 0) (local.get 0)))
   (func $enqueue (param i32 i32 i32 i32) (result i32) (i32.const 0))
+  (func $compare (param i32 f64) (result i32) (local i32)
+    (if (i32.ne (local.get 0) (local.tee 2 (i32.sub (local.get 2) (i32.const 1023))))
+      (then (return (select (i32.const -1) (i32.const 1) (i32.lt_s (local.get 0) (local.get 2))))))
+    (i32.const 0))
   (func $random (param i32 i64 i32 i32) (result i64)
     (i64.or (i64.mul (i64.load offset=280 (local.get 0)) (i64.const 0x2545f4914f6cdd1d))
       (i64.const 0x3ff0000000000000)))))"#;
@@ -114,6 +118,15 @@ fn a_quickjs_runtime_is_guarded_once() {
     let mut validator = wasmparser::Validator::new();
     validator.validate_all(&guarded).expect("valid");
     assert!(matches!(repair(&guarded), Ok(Cow::Borrowed(_))));
+}
+
+#[test]
+fn a_quickjs_runtime_that_an_earlier_host_guarded_gets_the_bigint_correction() {
+    let text = QUICKJS.replace("(memory 1)", r#"(@custom "oncue:guarded" "") (memory 1)"#);
+    let original = wat::parse_str(text).expect("a component");
+    let corrected = repair(&original).expect("corrected");
+    assert_ne!(*corrected, *original);
+    assert_eq!(unguarded(&corrected), None);
 }
 
 #[test]
@@ -131,6 +144,8 @@ fn a_quickjs_runtime_in_which_a_function_is_not_found_is_reported() {
             "(local.get 1) (i32.const 52)",
             "(local.get 1) (i32.const 9)",
         ),
+        ("i32.lt_s", "i32.gt_s"),
+        ("(param i32 f64)", "(param i32 f32)"),
         ("export_finish", "export_end"),
         ("0x2545f4914f6cdd1d", "5"),
         ("wall-clock", "system-clock"),

@@ -253,6 +253,6 @@ fn is_global(import: &&Import<'_>) -> bool {
 }
 
 /// Returns the item if there is exactly one.
-fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+pub(super) fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }

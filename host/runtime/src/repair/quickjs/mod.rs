@@ -5,6 +5,8 @@
 //! every instance would generate the same sequence. The project templates solve both problems. This
 //! guard covers components built without the templates, and cases that the templates miss.
 //!
+//! The guard also corrects the comparison of bigints with numbers; see [`bigint`].
+//!
 //! The runtime has no hooks, so the guard patches the functions that [`locate`] finds. If one is
 //! not found, the others are still patched and the component is reported as unguarded.
 //!
@@ -18,6 +20,7 @@ use wasm_encoder::{BlockType, InstructionSink, MemArg, NameMap, NameSection, Sec
 use self::locate::Runtime;
 use super::binary::{Binary, contains};
 
+mod bigint;
 mod locate;
 
 /// The function name that identifies a trap caused by using a JavaScript promise.
@@ -40,6 +43,10 @@ const UNKNOWN_RUNTIME: &str = "was built with an unrecognised version of compone
     and Math.random may return the same numbers in every instance. To fix both problems, build it \
     with componentize-qjs 0.4.5 or 0.5.0";
 
+const UNKNOWN_COMPARISON: &str = "was built with an unrecognised version of componentize-qjs. \
+    Comparing a negative bigint with a negative number may give the wrong result. To fix this, \
+    build it with componentize-qjs 0.4.5 or 0.5.0";
+
 /// A built-in string that appears in the data of every QuickJS engine.
 const ENGINE_MARKER: &[u8] = b"<arg_var>";
 
@@ -61,14 +68,22 @@ pub(super) fn guard(modules: &mut [&mut Cow<'_, [u8]>]) -> Option<String> {
         return None;
     }
     let engine = modules.iter_mut().max_by_key(|module| code_size(module))?;
+    // This comes first, because a module that an earlier host guarded lacks this correction.
+    let corrected = bigint::correct(engine).map(|it| it.is_changed().then(|| it.write()));
+    let warning = corrected.is_none().then(|| UNKNOWN_COMPARISON.to_owned());
+    if let Some(corrected) = corrected.flatten() {
+        **engine = corrected.into();
+    }
     if Binary::read(engine)?.custom(GUARDED_SECTION).is_some() {
-        return None;
+        return warning;
     }
     let Some((patched, is_complete)) = patch(engine) else {
         return Some(UNKNOWN_RUNTIME.to_owned());
     };
     **engine = patched.into();
-    (!is_complete).then(|| UNKNOWN_RUNTIME.to_owned())
+    (!is_complete)
+        .then(|| UNKNOWN_RUNTIME.to_owned())
+        .or(warning)
 }
 
 fn code_size(bytes: &[u8]) -> Option<usize> {
