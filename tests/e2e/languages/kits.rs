@@ -137,6 +137,8 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     );
     let numbers = "[1234567890123456789,-9007199254740993,0.5,1e+30]";
     kit.fails("json", numbers, numbers);
+    let repeated = r#"{"id":1234567890123456788,"id":1234567890123456789}"#;
+    kit.fails("json", repeated, r#"{"id":1234567890123456789}"#);
     kit.puts(
         "sort",
         "Zoe adam Émile Bob Adam _x 10",

@@ -1,16 +1,46 @@
 // Reads and writes the JSON of message bodies, state and SQL values. Unlike the global JSON, it
 // does not round large integers or drop the contents of a value.
 
-/** Keeps every digit of a whole number that a `number` would round. */
-function exact(_key: string, value: unknown, context?: { source?: string }): unknown {
-  if (typeof value !== "number" || Math.abs(value) <= Number.MAX_SAFE_INTEGER) return value;
-  const source = context?.source ?? "";
-  return /^-?\d+$/.test(source) ? BigInt(source) : value;
+/** Returns the position after the string that begins at `start` in the valid JSON `text`. */
+function endOfString(text: string, start: number): number {
+  for (let end = text.indexOf('"', start + 1); ; end = text.indexOf('"', end + 1)) {
+    let before = end - 1;
+    while (text[before] === "\\") before--;
+    if ((end - before) % 2 === 1) return end + 1;
+  }
+}
+
+/** Returns the valid JSON `text` with quotes around each integer of 16 digits or more. */
+function quoteLongIntegers(text: string): string {
+  let scanned = 0;
+  let quote = text.indexOf('"');
+  return text.replace(/-?\d{16,}/g, (digits: string, at: number) => {
+    while (quote !== -1 && quote < at) {
+      scanned = endOfString(text, quote);
+      quote = text.indexOf('"', scanned);
+    }
+    const neighbours = text.charAt(at - 1) + text.charAt(at + digits.length);
+    return at < scanned || /[.eE+]/.test(neighbours) ? digits : `"${digits}"`;
+  });
+}
+
+/** Replaces each rounded integer in `value` with its digits from the same place in `quoted`. */
+function restoreDigits(value: unknown, quoted: unknown): unknown {
+  if (typeof value === "number") {
+    return typeof quoted === "string" && !Number.isSafeInteger(value) ? BigInt(quoted) : value;
+  }
+  if (typeof value !== "object" || value === null) return value;
+  const [parts, quotedParts] = [value, quoted] as Record<string, unknown>[];
+  for (const key of Object.keys(value)) parts[key] = restoreDigits(parts[key], quotedParts[key]);
+  return value;
 }
 
 /** Parses JSON, in which whole numbers from 2^53 become `bigint`. */
 export function fromJson(text: string): unknown {
-  return /\d{16}/.test(text) ? JSON.parse(text, exact) : JSON.parse(text);
+  const value: unknown = JSON.parse(text);
+  // A reviver cannot do this, because the engine gives it the wrong source text for a repeated key.
+  const quoted = quoteLongIntegers(text);
+  return quoted === text ? value : restoreDigits(value, JSON.parse(quoted));
 }
 
 /** Classes whose instances are refused, each with a description and a fix. */
