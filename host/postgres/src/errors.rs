@@ -122,7 +122,8 @@ fn of_server(error: &DbError) -> io::Error {
             ErrorKind::Other,
             "check that --store names the right database and schema. If both are correct, the \
              store's tables are missing, and only then should you restore the whole store from a \
-             backup. If a host is still running, take a new backup from it first",
+             backup. First try oncue backup FILE on a running host. If that fails, stop the host \
+             with SIGTERM and back up its copy with oncue backup FILE --data-dir DIR",
         ),
         _ => return io::Error::other(message),
     };
