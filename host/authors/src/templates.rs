@@ -109,6 +109,7 @@ macro_rules! with_quickjs {
             text!("oncue/async-runtime.js", "quickjs/async-runtime.js"),
             text!("oncue/build/axios.js", "quickjs/build/axios.js"),
             text!("oncue/build/differences.js", "quickjs/build/differences.js"),
+            text!("oncue/build/engine.js", "quickjs/build/engine.js"),
             text!("oncue/build/features.js", "quickjs/build/features.js"),
             text!("oncue/build/lowering.js", "quickjs/build/lowering.js"),
             text!("oncue/build/modules.js", "quickjs/build/modules.js"),

@@ -7,6 +7,7 @@
 
 import { cpSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { componentize } from "componentize-qjs";
+import { engineOptions } from "./build/engine.js";
 
 const read = (path) => readFileSync(path, "utf8");
 const stub = (text, packages) =>
@@ -38,7 +39,7 @@ const { component } = await componentize({
   jsSource: read("out/bundle.js").replace(/^import \* as .*/gm, (line) => stub(line, "http")),
   jsPath: "out/bundle.js",
   moduleRoot: ".",
-  sync: true,
+  ...engineOptions(),
 }).catch((error) => {
   console.error(error.message.replace(/^.*module evaluation: Error: /, "").trimEnd());
   process.exit(1);

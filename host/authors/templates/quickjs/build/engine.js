@@ -1,0 +1,148 @@
+// @ts-check
+// Corrects how the QuickJS engine compares a negative bigint with a negative number.
+//
+// The host corrects the engine when it loads a component, but top-level code runs during the build.
+// The instructions must match those in the host's `repair/quickjs/bigint.rs`. Otherwise the host
+// reports an unrecognised toolchain.
+
+import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
+
+/** @typedef {{ start: number, content: number, end: number }} Span */
+/** @typedef {{ bytes: Buffer, types: Span, functions: Span, code: Span }} Engine */
+
+const hex = (/** @type {string} */ text) => Buffer.from(text.replaceAll(" ", ""), "hex");
+
+const HEADER = hex("0061736d 01000000");
+const SECTION = { custom: 0, type: 1, function: 3, code: 10, last: 13 };
+/** The function type `(i32, f64) -> i32`. */
+const SIGNATURE = hex("60 027f7c 017f");
+/** The instructions that order operands with different exponents, ending in `select`. */
+const FAULTY = hex("41ff07 6b 2202 47 0440 417f 4101 2000 2002 48 1b");
+/** `local.get 1; f64.const 0; f64.lt; i32.xor`, which reverses the order for a negative number. */
+const REVERSAL = hex("2001 440000000000000000 63 73");
+
+/**
+ * Reads the LEB128 integer at `start`. Returns its value and the offset that follows it.
+ * @type {(bytes: Buffer, start: number) => [number, number]}
+ */
+function integer(bytes, start) {
+  let value = 0;
+  let at = start;
+  do value += (bytes[at] & 127) * 128 ** (at - start);
+  while (bytes[at++] & 128);
+  return [value, at];
+}
+
+/**
+ * Returns the offsets of the length-prefixed item at `start`.
+ * @type {(bytes: Buffer, start: number) => Span}
+ */
+function span(bytes, start) {
+  const [length, content] = integer(bytes, start);
+  return { start, content, end: content + length };
+}
+
+/**
+ * Returns the offsets of the items in `section`. `end` returns the end of the item at an offset.
+ * @type {(bytes: Buffer, section: Span, end: (start: number) => number) => [number, number][]}
+ */
+function items(bytes, section, end) {
+  /** @type {[number, number][]} */
+  const found = [];
+  let [, at] = integer(bytes, section.content);
+  while (at < section.end) found.push([at, (at = end(at))]);
+  return found;
+}
+
+/**
+ * Replaces the content of a length-prefixed item, and returns a copy of `bytes` with the change.
+ * @type {(bytes: Buffer, item: Span, content: Buffer) => Buffer}
+ */
+function replace(bytes, item, content) {
+  const length = [];
+  let rest = content.length;
+  for (; rest > 127; rest >>= 7) length.push((rest & 127) | 128);
+  const prefix = Buffer.from([...length, rest]);
+  return Buffer.concat([bytes.subarray(0, item.start), prefix, content, bytes.subarray(item.end)]);
+}
+
+/**
+ * Reads the module at the start of `bytes`. A module does not record its length, but the last
+ * section of an engine is `target_features`.
+ * @type {(bytes: Buffer) => Engine | undefined}
+ */
+function readModule(bytes) {
+  /** @type {Span[]} */
+  const sections = [];
+  for (let at = HEADER.length; bytes[at] <= SECTION.last; ) {
+    const section = span(bytes, at + 1);
+    if (section.end === section.content || section.end > bytes.length) return undefined;
+    sections[bytes[at]] = section;
+    const name = bytes[at] === SECTION.custom && span(bytes, section.content);
+    at = section.end;
+    if (!name || name.end > at) continue;
+    if (!bytes.subarray(name.content, name.end).equals(Buffer.from("target_features"))) continue;
+    const { [SECTION.type]: types, [SECTION.function]: functions, [SECTION.code]: code } = sections;
+    return types && functions && code && { bytes: bytes.subarray(0, at), types, functions, code };
+  }
+  return undefined;
+}
+
+/**
+ * Returns the engine that the option `sync` selects. The addon embeds two engines without async
+ * imports. The smaller engine is for the option `optSize`.
+ * @type {(addon: Buffer) => Engine | undefined}
+ */
+function findEngine(addon) {
+  const engines = [];
+  for (let at = addon.indexOf(HEADER); at >= 0; at = addon.indexOf(HEADER, at + 1)) {
+    const engine = readModule(addon.subarray(at));
+    if (engine?.bytes.includes("<arg_var>") && !engine.bytes.includes("[waitable-set")) {
+      engines.push(engine);
+    }
+  }
+  engines.sort((a, b) => b.bytes.length - a.bytes.length);
+  return engines.length === 2 ? engines[0] : undefined;
+}
+
+/**
+ * Returns the corrected module, or `undefined` unless exactly one function has the fault.
+ * @type {(engine: Engine) => Buffer | undefined}
+ */
+function correct({ bytes, types, functions, code }) {
+  const signatures = items(bytes, types, (at) => span(bytes, span(bytes, at + 1).end).end);
+  const declared = items(bytes, functions, (at) => integer(bytes, at)[1]);
+  const bodies = items(bytes, code, (at) => span(bytes, at).end).filter((body, index) => {
+    const signature = signatures[integer(bytes, declared[index]?.[0])[0]];
+    const isComparison = signature && bytes.subarray(...signature).equals(SIGNATURE);
+    return isComparison && bytes.subarray(...body).includes(FAULTY);
+  });
+  if (bodies.length !== 1) return undefined;
+
+  const body = span(bytes, bodies[0][0]);
+  const select = bytes.indexOf(FAULTY, body.content) + FAULTY.length - 1;
+  const parts = [bytes.subarray(body.content, select), REVERSAL, bytes.subarray(select, body.end)];
+  const patched = replace(bytes, body, Buffer.concat(parts));
+  const growth = patched.length - bytes.length;
+  return replace(bytes, code, patched.subarray(code.content, code.end + growth));
+}
+
+/**
+ * Returns the options that select the corrected engine of componentize-qjs, which the caller must
+ * have imported. If the engine is not recognised, prints a warning and selects the original engine.
+ * @type {() => { runtimeBytes: Buffer } | { sync: true }}
+ */
+export function engineOptions() {
+  const loaded = Object.keys(createRequire(import.meta.url).cache);
+  const addons = loaded.filter((path) => /componentize-qjs[^/\\]*\.node$/.test(path));
+  const engine = addons.length === 1 ? findEngine(readFileSync(addons[0])) : undefined;
+  const runtimeBytes = engine && correct(engine);
+  if (runtimeBytes) return { runtimeBytes };
+  console.warn(
+    "warning: this build of componentize-qjs is not recognised, so top-level code may compare " +
+      "a negative bigint with a negative number wrongly. Compare them inside the handler, or " +
+      "use componentize-qjs 0.5.0.",
+  );
+  return { sync: true };
+}
