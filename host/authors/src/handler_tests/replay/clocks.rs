@@ -7,6 +7,8 @@
 //! Counting the readings would not detect every shift. A version that adds one reading may also
 //! skip one that only the failing path makes, so every changed version is checked.
 
+use std::time::{Duration, Instant};
+
 use oncue_manager::contract::recording::{Readings, Recording};
 use oncue_manager::contract::replay::ReplayEnd;
 
@@ -17,6 +19,10 @@ use crate::handler_tests::bench::Bench;
 /// The number of times that a stopped clock returns its reading. The clock then runs again, so
 /// that a handler that waits for it can finish.
 const STOPPED_READINGS: usize = 16;
+
+/// The duration of a replay from which the handler's own running time is added to the clocks. The
+/// replays with other seeds already cover smaller offsets.
+const NOTABLE_DURATION: Duration = Duration::from_secs(1);
 
 /// Checks that the failure does not depend on clock readings that the new version may have
 /// received at other points. `failed` is the version that failed, if it is available.
@@ -44,6 +50,7 @@ pub(super) fn check(
             ));
         }
     }
+    check_duration(bench, tried)?;
     let Some(readings) = running(clocks) else {
         return Ok(());
     };
@@ -64,6 +71,42 @@ pub(super) fn check(
                 .to_owned(),
         ),
     }
+}
+
+/// Checks that a slow version also succeeds at the time when it ends. The recorded readings omit
+/// any time that it spends before a reading, such as a new sleep.
+fn check_duration(bench: &Bench, tried: &Recording) -> Result<(), String> {
+    let started = Instant::now();
+    attempt(bench, tried.clone());
+    let took = started.elapsed();
+    if took < NOTABLE_DURATION {
+        return Ok(());
+    }
+    let millis = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+    let late = Recording {
+        clocks: delayed(&tried.clocks, millis),
+        time: tried.time.after(millis),
+        ..tried.clone()
+    };
+    match attempt(bench, late) {
+        Attempt::Succeeded => Ok(()),
+        Attempt::Failed(reason) => Err(format!(
+            "this version runs for {millis} ms, and fails if its clock readings are that much \
+             later ({reason})"
+        )),
+    }
+}
+
+/// Returns the readings of a handler that makes each of them `millis` milliseconds later.
+fn delayed(clocks: &Readings, millis: u64) -> Readings {
+    let mut copy = clocks.clone();
+    for reading in copy.wall.iter_mut().chain(&mut copy.monotonic) {
+        *reading = reading.saturating_add(millis.saturating_mul(1_000_000));
+    }
+    for left in &mut copy.time_left {
+        *left = left.saturating_sub(millis);
+    }
+    copy
 }
 
 /// Returns readings after which the clocks run freely. Returns `None` if the recording has no
@@ -130,6 +173,14 @@ mod tests {
             assert!(running(&clocks).is_none());
         }
         assert!(stopped(&Readings::default()).is_none());
+    }
+
+    #[test]
+    fn a_delay_advances_the_clocks_and_uses_up_the_time_left() {
+        let [wall, monotonic, left] = of_each_clock(&[1, 9]).map(|it| delayed(&it, 2));
+        assert_eq!(wall.wall, [2_000_001, 2_000_009]);
+        assert_eq!(monotonic.monotonic, [2_000_001, 2_000_009]);
+        assert_eq!(left.time_left, [0, 7]);
     }
 
     #[test]
