@@ -106,9 +106,10 @@ impl Manager {
             Command::Trigger(name, on, answer) => {
                 answering(set_trigger(&mut cx.catalog, name, on), answer)
             }
-            Command::RunSchedule(name, answer) => {
-                answering(run_schedule(&cx.catalog, name, now), answer)
-            }
+            Command::RunSchedule(name, answer) => answering(
+                run_schedule(&cx.catalog, &self.schedules, name, now),
+                answer,
+            ),
             Command::Plugin(update, answer) => answering(self.plugin_changed(*update, now), answer),
             Command::PluginsRead(answer) => {
                 self.plugins_read();

@@ -54,6 +54,11 @@ impl RestoredSchedules {
         self.queues = origins.into_keys().collect();
     }
 
+    /// Returns whether the progress of the schedule of `queue` was in doubt at startup.
+    pub(super) fn contains(&self, queue: &QueueName) -> bool {
+        self.queues.contains(queue)
+    }
+
     /// Returns a store change that saves the store's current id for the schedule of `queue`. A
     /// restore or repair changes the id, so the saved id lets the host detect either one later.
     pub(super) fn origin_row(&self, queue: &QueueName) -> RecordChange {

@@ -12,6 +12,7 @@ use oncue_core::schedule::DueTime;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
 
+use super::Schedules;
 use super::message::scheduled_put;
 use super::stored::last_run_row;
 use crate::contract::error::ApiError;
@@ -25,6 +26,7 @@ use crate::scheduler::staged::Staged;
 /// still unprocessed.
 pub(crate) fn run_schedule(
     catalog: &Catalog,
+    schedules: &Schedules,
     queue: QueueName,
     now: Timestamp,
 ) -> Result<Staged<MessageId>, ApiError> {
@@ -54,7 +56,9 @@ pub(crate) fn run_schedule(
         puts: vec![put],
         ..Unit::default()
     };
-    let staged = Staged::write(vec![last_run_row(&queue, Some(id))]);
+    // At the next start, this row would show that a restored schedule's progress is up to date.
+    let last_run = (!schedules.restored.contains(&queue)).then(|| last_run_row(&queue, Some(id)));
+    let staged = Staged::write(Vec::from_iter(last_run));
     let staged = staged.with(work).freezing(&queue);
     Ok(staged.then(move |manager, now| {
         // If a scheduled put is still being retried, its next refusal raises the alarm again.

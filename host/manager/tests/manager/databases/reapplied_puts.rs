@@ -223,6 +223,35 @@ fn a_scheduled_run_that_a_restore_repeats_does_not_reach_a_database() {
 }
 
 #[test]
+fn a_manual_run_and_a_restart_do_not_make_a_restored_schedule_trusted() {
+    let restart = |old: Bank| {
+        let memory = Arc::new(old.rig.memory.restarted(true));
+        let (database, clock) = (old.database.clone(), Arc::clone(&old.rig.clock));
+        Bank::over(super::config(&database), database, memory, clock)
+    };
+    let mut bank = Bank::new();
+    bank.rig.define("in", &[("schedule", "0 0 1 * *")]);
+    let origin = RecordChange {
+        kind: RecordKind::Host,
+        name: "schedule-origin/in".to_owned(),
+        value: Some("7".into()),
+    };
+    let unit = Unit {
+        records: vec![origin],
+        ..Unit::default()
+    };
+    bank.store.commit(unit).wait().unwrap();
+    let mut bank = restart(bank);
+    let handle = bank.rig.handle.clone();
+    let run = handle.queues().run_schedule("in".parse().unwrap());
+    bank.rig.ask(run).unwrap();
+    bank.rig.clock.advance(31 * 86_400_000);
+    let mut bank = restart(bank);
+    bank.rig.advance(1_000);
+    assert_eq!((bank.rig.depth("in"), bank.rig.depth(DEAD)), (1, 1));
+}
+
+#[test]
 fn a_unit_without_sql_gets_its_puts_back_from_the_inbox() {
     let mut bank = Bank::new();
     bank.rig.trigger_plugin("teller", GRANTS, &[("in", &[])]);
