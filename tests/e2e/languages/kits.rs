@@ -157,6 +157,7 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     kit.fails("unset-filter", "", "correlationId must be a string");
     kit.fails("forward-options", "", "forward takes no options");
     kit.fails("retry-without-reason", "", "taken as the reason");
+    kit.fails("unset-filter", "", "correlation_id must be str");
     kit.fails(
         "given-options",
         r#"{"delay":"1s"}"#,

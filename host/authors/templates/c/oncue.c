@@ -343,11 +343,14 @@ oncue_error_t *oncue_request_message(const oncue_put_t *request, uint64_t wait,
 }
 
 oncue_error_t *oncue_get_message(const oncue_message_t **message, const oncue_get_t *get) {
+    if ((get->filter == ONCUE_ANY) != (get->value == NULL)) {
+        return oncue_retry(0, "oncue_get needs both a filter and a non-NULL value, or neither");
+    }
     oncue_handler_queues_get_options_t options = {
         .queue = lend_if_some(get->queue),
         .wait = {true, get->wait},
-        .id = lend_if_some(get->id),
-        .correlation_id = lend_if_some(get->correlation_id),
+        .id = lend_if_some(get->filter == ONCUE_BY_ID ? get->value : NULL),
+        .correlation_id = lend_if_some(get->filter == ONCUE_BY_CORRELATION_ID ? get->value : NULL),
     };
     oncue_handler_queues_got_t got;
     oncue_handler_types_error_t refused;

@@ -159,8 +159,10 @@ typedef struct {
     const char *queue;
     /// How long to wait for a message, up to a minute.
     uint64_t wait;
-    /// If set, only a message with this id or correlation id matches.
-    const char *id, *correlation_id;
+    /// Restricts the get to the message whose id or correlation id is `value`. The get fails if
+    /// only one of the two is set, so that a missing id cannot match every message.
+    enum { ONCUE_ANY, ONCUE_BY_ID, ONCUE_BY_CORRELATION_ID } filter;
+    const char *value;
 } oncue_get_t;
 
 /// Gets a message, which leaves its queue when the handler commits:

@@ -29,11 +29,12 @@ func refusalOf[T any](result *abi.Result[T]) error {
 	return &Refusal{codes[result.Cause().Case], result.Cause().Text.String()}
 }
 
-// GetOptions select the message that [GetWith] returns.
+// GetOptions select the message that [GetWith] returns. The filters are pointers, so that the empty
+// correlation id of a message without one does not match every message.
 type GetOptions struct {
 	Wait          time.Duration // Up to a minute. No goroutine runs during the wait.
-	ID            string        // If set, only the message with this id matches.
-	CorrelationID string        // If set, only a message with this correlation id matches.
+	ID            *string       // If set, only the message with this id matches.
+	CorrelationID *string       // If set, only a message with this correlation id matches.
 }
 
 // Get gets a message from the handler's own queue or from one in grants.get. The message leaves its
@@ -44,13 +45,20 @@ func Get(queue string) (*Message, error) { return GetWith(queue, GetOptions{}) }
 // GetWith is [Get] with options.
 func GetWith(queue string, options GetOptions) (message *Message, err error) {
 	const gotMessage = 0
+	var id, correlationID string
+	if options.ID != nil {
+		id = *options.ID
+	}
+	if options.CorrelationID != nil {
+		correlationID = *options.CorrelationID
+	}
 	abi.Call(func() {
 		var result abi.Result[struct {
 			kind   uint8
 			handle uint32
 		}]
-		get(true, queue, true, milliseconds(options.Wait, true).Value, options.ID != "", options.ID,
-			options.CorrelationID != "", options.CorrelationID, abi.Address(&result))
+		get(true, queue, true, milliseconds(options.Wait, true).Value, options.ID != nil, id,
+			options.CorrelationID != nil, correlationID, abi.Address(&result))
 		if result.Failed {
 			err = refusalOf(&result)
 		} else if result.Value.kind == gotMessage {

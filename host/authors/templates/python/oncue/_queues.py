@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from datetime import timedelta
-from typing import Unpack
+from typing import Any, Unpack
 
 from wit_world.imports import exchanges, queues
 
@@ -12,14 +12,20 @@ from ._values import milliseconds, optional, required
 
 # The number of messages that `browse` asks the host for at a time.
 PAGE = 100
+# The default of a filter. None is refused, because it usually comes from a message without the id.
+_ANY: Any = object()
+
+
+def _filter(value: str, name: str) -> str | None:
+    return None if value is _ANY else required(value, str, name)
 
 
 def get(
     queue: str | None = None,
     *,
     wait: timedelta | None = None,
-    id: str | None = None,
-    correlation_id: str | None = None,
+    id: str = _ANY,
+    correlation_id: str = _ANY,
 ) -> Message | None:
     """Gets one more message, which leaves its queue when the handler succeeds.
 
@@ -31,12 +37,15 @@ def get(
 
     Returns:
         None if no message matches, or if the host wants the unit of work to end.
+
+    Raises:
+        TypeError: `id` or `correlation_id` is None.
     """
     options = queues.GetOptions(
         queue=optional(queue, str, "queue"),
         wait=milliseconds(wait, "wait"),
-        id=optional(id, str, "id"),
-        correlation_id=optional(correlation_id, str, "correlation_id"),
+        id=_filter(id, "id"),
+        correlation_id=_filter(correlation_id, "correlation_id"),
     )
     got = ask(queues.get, options)
     return Message(got.value) if isinstance(got, queues.Got_Message) else None

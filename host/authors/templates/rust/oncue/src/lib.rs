@@ -16,7 +16,7 @@ pub mod state;
 pub use failure::{Failure, Refusal, Result, defer, reject, retry, retry_after};
 pub use message::Message;
 pub use queues::{Body, Json, PutOptions, publish, put, put_restarting_hops, put_with};
-pub use receive::{GetOptions, Received, browse, get, get_with, request, request_with};
+pub use receive::{Filter, GetOptions, Received, browse, get, get_with, request, request_with};
 pub use serde_json::{Value, json};
 pub use wit::oncue::handler::types::Metadata;
 

@@ -48,10 +48,21 @@ impl Received {
 pub struct GetOptions<'a> {
     /// How long to wait for a message, up to a minute.
     pub wait: Duration,
-    /// If set, only the message with this id matches.
-    pub id: Option<&'a str>,
-    /// If set, only a message with this correlation id matches.
-    pub correlation_id: Option<&'a str>,
+    /// The messages that match.
+    pub filter: Filter<'a>,
+}
+
+/// Restricts the messages that [`get_with`] may take. It holds no `Option`, so that a missing id
+/// cannot match every message by accident.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum Filter<'a> {
+    /// Every message matches.
+    #[default]
+    Any,
+    /// Only the message with this id matches.
+    Id(&'a str),
+    /// Only a message with this correlation id matches.
+    CorrelationId(&'a str),
 }
 
 /// Gets a message from the handler's own queue or from one in `grants.get`. The message leaves its
@@ -63,11 +74,16 @@ pub fn get(queue: &str) -> Result<Option<Received>, Refusal> {
 
 /// Gets a message as [`get`] does, with options.
 pub fn get_with(queue: &str, options: GetOptions) -> Result<Option<Received>, Refusal> {
+    let (id, correlation_id) = match options.filter {
+        Filter::Any => (None, None),
+        Filter::Id(id) => (Some(id.to_owned()), None),
+        Filter::CorrelationId(id) => (None, Some(id.to_owned())),
+    };
     let options = queues::GetOptions {
         queue: Some(queue.to_owned()),
         wait: Some(milliseconds(options.wait)),
-        id: options.id.map(String::from),
-        correlation_id: options.correlation_id.map(String::from),
+        id,
+        correlation_id,
     };
     Ok(match queues::get(&options)? {
         queues::Got::Message(message) => Some(Received(message)),
