@@ -53,6 +53,12 @@ fn alter(rig: &mut Rig, attributes: crate::values::Pairs<'_>) {
         .expect("the queue is valid");
 }
 
+fn set_missed(rig: &mut Rig, missed: &str) {
+    let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "missed": missed}});
+    let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+    rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
+}
+
 /// Removes all messages.
 fn clear(rig: &mut Rig) {
     let handle = rig.handle.clone();
@@ -329,7 +335,7 @@ fn a_run_by_hand_puts_the_message_each_time_and_leaves_the_next_time() {
 #[test]
 fn a_manual_run_clears_the_alarm_of_a_refused_run_that_was_skipped() {
     let mut rig = hourly(&[("put", "disabled")]);
-    alter(&mut rig, &[("schedule.missed", "skip")]);
+    set_missed(&mut rig, "skip");
     rig.advance(30 * MINUTE);
     rig.advance(5 * MINUTE);
     let handle = rig.handle.clone();
@@ -344,10 +350,11 @@ fn a_manual_run_clears_the_alarm_of_a_refused_run_that_was_skipped() {
 #[test]
 fn a_skipped_run_stays_skipped_after_a_restart() {
     let mut rig = hourly(&[("put", "disabled")]);
-    alter(&mut rig, &[("schedule.missed", "skip")]);
+    set_missed(&mut rig, "skip");
     rig.advance(30 * MINUTE);
     rig.advance(5 * MINUTE);
-    alter(&mut rig, &[("put", "enabled"), ("schedule.missed", "once")]);
+    alter(&mut rig, &[("put", "enabled")]);
+    set_missed(&mut rig, "once");
     let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
     rig.advance(1_000);
     assert_eq!(rig.depth("q"), 0);
