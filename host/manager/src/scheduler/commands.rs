@@ -125,7 +125,7 @@ impl Manager {
             }
             question => return self.answer(question, now),
         };
-        if staged.unit.records.is_empty() {
+        if staged.unit.records.is_empty() && staged.unit.puts.is_empty() {
             let _ = (staged.finish)(self, Ok(()), now);
         } else {
             let commit = self.commit_command(staged.unit);

@@ -248,7 +248,9 @@ fn a_manual_run_and_a_restart_do_not_make_a_restored_schedule_trusted() {
     bank.rig.clock.advance(31 * 86_400_000);
     let mut bank = restart(bank);
     bank.rig.advance(1_000);
-    assert_eq!((bank.rig.depth("in"), bank.rig.depth(DEAD)), (1, 1));
+    assert_eq!(bank.rig.depth("in"), 1, "the manual run");
+    let (_, detail) = bank.dead_letter();
+    assert!(detail.contains("may be a duplicate"), "{detail}");
 }
 
 #[test]
