@@ -20,8 +20,8 @@ pub(crate) type Finish<T> =
 pub(crate) struct Staged<T> {
     /// The changes to commit to the store.
     ///
-    /// Nothing is committed if `unit.records` is empty. Changes to messages must therefore be
-    /// accompanied by at least one metadata record.
+    /// Nothing is committed if the unit has neither records nor puts. Other changes to messages
+    /// must therefore be accompanied by at least one metadata record.
     pub(super) unit: Unit,
     /// The queues to suspend until `unit` has been committed.
     ///
