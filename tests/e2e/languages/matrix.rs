@@ -260,7 +260,7 @@ impl Matrix {
     }
 
     fn python_drops_no_work(&self) {
-        for case in ["leaves-timer", "runner", "thread"] {
+        for case in ["leaves-timer", "runner", "thread", "cycle"] {
             assert_eq!(self.answer(&format!("{case} done")), "done");
         }
         self.fails("keeps-coroutine x", "trapped", "never awaited");

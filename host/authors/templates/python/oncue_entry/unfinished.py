@@ -56,6 +56,9 @@ def check_coroutines() -> None:
 
 
 def _raise_first(checks: list[Callable[[], None]]) -> None:
+    # Garbage in a reference cycle may have a `finally` block or a `__del__` method that puts.
+    # The snapshot's objects are frozen, so only newer ones are examined.
+    gc.collect()
     for check in checks:
         check()
     if errors:
