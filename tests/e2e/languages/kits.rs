@@ -157,7 +157,6 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     kit.fails("unset-filter", "", "correlationId must be a string");
     kit.fails("forward-options", "", "forward takes no options");
     kit.fails("retry-without-reason", "", "taken as the reason");
-    kit.fails("unset-filter", "", "correlation_id must be str");
     kit.fails(
         "given-options",
         r#"{"delay":"1s"}"#,
@@ -181,6 +180,7 @@ fn the_python_kit_does_a_handlers_usual_work() {
     kit.puts("ambiguous", "2024-03-31T02:30", "False False");
     kit.puts("ambiguous", "2024-10-27T02:30", "True True");
     kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
+    kit.fails("unset-filter", "", "correlation_id must be str");
     kit.fails("awaited-future", "kit.otu", "did you mean \"kit.out\"?");
     kit.fails("unread-future", "kit.otu", "did you mean \"kit.out\"?");
     kit.fails("retry-without-reason", "", "taken as the reason");
