@@ -2,7 +2,7 @@
 //! the queue.
 //!
 //! The message's id is committed with the put in a separate row, so that a manual run never changes
-//! the schedule's stored progress.
+//! the schedule's stored progress. The row is omitted for a schedule whose progress was restored.
 
 use oncue_core::alarm::Alarm;
 use oncue_core::code::Code;
