@@ -73,12 +73,14 @@ impl Manager {
         Inheritance::pass_on(&self.shared);
         self.recover_moves(recovered)?;
         if let Some(bytes) = find(recovered, RecordKind::Host, RESTORED_ROW) {
-            let staged = self.stage_restore(read(RecordKind::Host, RESTORED_ROW, bytes)?);
+            let mut staged = self.stage_restore(read(RecordKind::Host, RESTORED_ROW, bytes)?);
+            staged.unit.records.extend(self.schedules.distrust_all());
             self.carry_out_now(staged).await?;
         }
         if find(recovered, RecordKind::Host, LOSS_ACCEPTED_ROW).is_some() {
-            // The lost commits may include the move of a queue to another manager.
+            // The lost commits may include a scheduled run, or a queue's move to another manager.
             let mut staged = self.stage_unconfirmed_homes();
+            staged.unit.records.extend(self.schedules.distrust_all());
             let done = delete_row(RecordKind::Host, LOSS_ACCEPTED_ROW.to_owned());
             staged.unit.records.push(done);
             self.carry_out_now(staged).await?;

@@ -164,6 +164,7 @@ impl Schedules {
     /// Returns the store changes that save the schedules' adjusted progress.
     pub(crate) fn clock_stepped(&mut self, by: i64, now: Timestamp) -> Vec<RecordChange> {
         self.searches.clear();
+        self.restored.clock_stepped(by, now);
         let mut rows = Vec::new();
         // A schedule with a put in progress is not listed here, and is adjusted when the put
         // completes.
@@ -261,6 +262,13 @@ impl Schedules {
             self.restore(queue, schedule, last, wall);
             self.restored.loaded = wall;
         }
+    }
+
+    /// Puts every schedule's progress in doubt, because the store has gone back in time. Returns
+    /// the store changes that save this.
+    pub(super) fn distrust_all(&mut self) -> Vec<RecordChange> {
+        let queues = self.entries.keys();
+        queues.map(|queue| self.restored.distrust(queue)).collect()
     }
 
     pub(super) fn recover_last_runs(&mut self, recovered: &Recovered) {

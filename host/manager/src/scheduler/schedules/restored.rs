@@ -22,6 +22,10 @@ use crate::scheduler::rows::{delete_row, row};
 /// that id.
 const ROW_PREFIX: &str = "schedule-origin/";
 
+/// The value of a schedule's row from a restore, a repair or an accepted loss until its next run.
+/// No store has this id.
+const UNKNOWN_ORIGIN: u32 = 0;
+
 /// The schedules whose saved progress may be outdated, because the store was restored or repaired.
 /// Runs that appear to be missed may in fact have happened.
 #[derive(Debug, Default)]
@@ -45,13 +49,31 @@ impl RestoredSchedules {
         let own = recovered.origin;
         let mut origins: BTreeMap<QueueName, u32> = read_rows(recovered, ROW_PREFIX);
         for (queue, id) in last_runs {
-            if origins.get(queue) != Some(&own) {
+            if !origins
+                .get(queue)
+                .is_some_and(|it| [own, UNKNOWN_ORIGIN].contains(it))
+            {
                 origins.insert(queue.clone(), id.origin);
             }
         }
         origins.retain(|_, origin| *origin != own);
         self.origin = own;
         self.queues = origins.into_keys().collect();
+    }
+
+    /// Puts the progress of the schedule of `queue` in doubt, and returns the store change that
+    /// keeps it in doubt across restarts.
+    pub(super) fn distrust(&mut self, queue: &QueueName) -> RecordChange {
+        self.queues.insert(queue.clone());
+        let name = format!("{ROW_PREFIX}{queue}");
+        row(RecordKind::Host, &name, &UNKNOWN_ORIGIN)
+    }
+
+    /// Adjusts the startup time after the wall clock jumped by `by` milliseconds to `now`. The
+    /// times that a forward jump passes over may have been run by the original store.
+    pub(super) fn clock_stepped(&mut self, by: i64, now: Timestamp) {
+        let corrected = Timestamp(self.loaded.0.saturating_add_signed(by));
+        self.loaded = self.loaded.max(corrected.min(now));
     }
 
     /// Returns whether the progress of the schedule of `queue` was in doubt at startup.

@@ -9,6 +9,7 @@ mod operator;
 mod reapplied_puts;
 mod redrives;
 mod replays;
+mod restored_schedules;
 mod restores;
 mod units;
 
