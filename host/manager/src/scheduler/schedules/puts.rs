@@ -73,6 +73,22 @@ enum ScheduleAction {
 }
 
 impl Schedules {
+    /// Raises the `schedule-refused` alarms that were active before the host restarted. Call this
+    /// before the first put, so that a successful put clears its alarm.
+    pub(crate) fn resume_alarms(&self, cx: &mut Context) {
+        // A refused run that was then skipped is not retried, so no refusal would raise the alarm.
+        let now = cx.shared.now();
+        for queue in Vec::from_iter(cx.alarms.previous_queues(Alarm::ScheduleRefused)) {
+            if self.entries.contains_key(&queue) {
+                let why = format!(
+                    "queue \"{queue}\": a scheduled put was refused before the host restarted, \
+                     and no later run is known to have succeeded"
+                );
+                cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
+            }
+        }
+    }
+
     /// Submits the scheduled puts that are due.
     pub(in crate::scheduler) fn put_due(&mut self, cx: &mut Context, now: Timestamp) {
         self.poll(cx, now);
@@ -110,11 +126,6 @@ impl Schedules {
                         ..Unit::default()
                     }));
                     self.done(&queue, at, wall);
-                    if could_put(&cx.shared, &queue) {
-                        // Otherwise the alarm would stay active until the next run, although the
-                        // cause is gone.
-                        cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, None, now);
-                    }
                 }
                 ScheduleAction::Refused(why) => {
                     self.refused(&queue, wall);
@@ -153,6 +164,9 @@ impl Schedules {
         if let Some(id) = put.as_ref().map(|put| put.header.id) {
             records.push(last_run_row(&queue, Some(id)));
             self.last_runs.insert(queue.clone(), id);
+            if self.restored.contains(&queue) {
+                records.push(self.restored.origin_row(&queue));
+            }
         }
         let commit = cx.shared.store.commit(Unit {
             puts: Vec::from_iter(put),
@@ -316,12 +330,4 @@ fn find_run(shared: &ManagerState, queue: &QueueName, search: &mut Search) -> Op
     }
     search.cursor = browse.cursor;
     None
-}
-
-fn could_put(shared: &ManagerState, queue: &QueueName) -> bool {
-    let queue_state = shared.queue_state(queue);
-    queue_state.is_some_and(|queue_state| {
-        let attributes = queue_state.attributes.load();
-        attributes.put && queue_state.depth() < attributes.max_depth
-    })
 }

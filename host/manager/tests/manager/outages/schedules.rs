@@ -1,5 +1,6 @@
 //! Outages in which a schedule puts no messages, or no handler processes them.
 
+use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_manager::ManagerConfig;
 
 use super::{STEPS, active, check_outage, pass, served};
@@ -93,4 +94,45 @@ fn a_stuck_run_that_makes_the_schedule_skip_raises_an_alarm() {
     // The alarm still names the first skipped run after further runs are skipped.
     pass(&mut rig, STEPS, &mut |_| {});
     assert_eq!(rig.alarm("schedule-stopped").expect("kept").detail, detail);
+}
+
+/// Gives "q" an hourly schedule that skips late runs, and waits until its first run is skipped.
+fn skip_a_refused_run(rig: &mut Rig) {
+    let schedule = serde_json::json!({"cron": "0 * * * *", "missed": "skip", "body": "tick"});
+    let patch = serde_json::from_value(serde_json::json!({ "schedule": schedule })).unwrap();
+    let handle = rig.handle.clone();
+    rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
+    let due = rig.queue("q").next_scheduled.expect("a run");
+    rig.advance(due.since(rig.handle.now()));
+    assert!(rig.alarm("schedule-refused").is_some());
+    pass(rig, STEPS, &mut |_| {});
+}
+
+#[test]
+fn the_alarm_of_a_skipped_run_outlasts_a_restart_until_a_run_succeeds() {
+    let mut rig = Rig::new();
+    rig.define("q", &[("trigger", "none"), ("put", "disabled")]);
+    skip_a_refused_run(&mut rig);
+    let since = rig.alarm("schedule-refused").expect("an alarm").since;
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    pass(&mut rig, STEPS, &mut |_| {});
+    assert_eq!(rig.alarm("schedule-refused").expect("kept").since, since);
+    rig.define("q", &[("put", "enabled")]);
+    let due = rig.queue("q").next_scheduled.expect("a run");
+    rig.advance(due.since(rig.handle.now()));
+    assert_eq!(rig.depth("q"), 1);
+    assert!(rig.alarm("schedule-refused").is_none());
+}
+
+#[test]
+fn skipping_a_run_that_a_byte_limit_refused_keeps_the_alarm() {
+    let mut rig = Rig::new();
+    let limit = [
+        ("x-max-length-bytes", Integer(5)),
+        ("x-overflow", Text("reject-publish")),
+    ];
+    crate::declared::declare(&mut rig, "q", &limit);
+    rig.put("q", "12345");
+    skip_a_refused_run(&mut rig);
+    assert!(rig.alarm("schedule-refused").is_some());
 }
