@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::message::{DeadLetter, Message, Sequence};
 use oncue_core::names::QueueName;
@@ -416,6 +417,14 @@ impl<'a> BulkUnit<'a> {
             };
             put.dead_letter = record.take();
             route.address(&mut put);
+            // The record may name the queue as `QUEUE@HOME`, and that route does not forward keys.
+            if is_remote
+                && route.attributes.home.is_none()
+                && shared.home_elsewhere(&to.local()).is_some()
+            {
+                put.key = pending_key(message).cloned();
+                envelope::enclose_key(&mut put);
+            }
             redriven.add(&put.queue, &put.header, shared.now());
             // The envelope carries the key, because only the queue's home stores it.
             put.key.take_if(|_| is_remote);

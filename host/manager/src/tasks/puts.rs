@@ -11,7 +11,7 @@ use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, IdempotencyKey, Put};
+use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, IdempotencyKey, PendingPut, Put};
 use oncue_store::{CommitError, StoreError};
 
 use super::open_unit::OpenUnit;
@@ -250,10 +250,10 @@ impl Task {
             is_past_limit = false;
         }
         if is_past_limit {
-            put.dead_letter = Some(Box::new(self.hop_limit_record(route, &put.header, now)));
+            let mut record = Box::new(self.hop_limit_record(route, &put.header, now));
+            record.pending = PendingPut::take_from(&mut put);
+            put.dead_letter = Some(record);
             put.queue = QueueName::dead_letter();
-            put.key = None;
-            put.due = None;
         } else {
             route.address(&mut put);
         }

@@ -5,7 +5,7 @@ use oncue_core::channel::{Progress, Stop, StopCause, envelope};
 use oncue_core::code::Code;
 use oncue_core::message::{DeadLetterReason, Message};
 use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::{Disposition, Unit};
+use oncue_core::unit_of_work::{Disposition, IdempotencyKey, PendingPut, Unit};
 
 use super::Sender;
 use super::doubtful::Candidate;
@@ -193,6 +193,14 @@ impl Sender<'_> {
                 && let Some(opened) = envelope::open(&mut put.header)
             {
                 record.queue = opened.to;
+                put.due = opened.due;
+                // The queue's home computes the digest and the window when it stores the key.
+                put.key = opened.key.map(|key| IdempotencyKey {
+                    key,
+                    body_digest: None,
+                    until: record.time,
+                });
+                record.pending = PendingPut::take_from(&mut put);
             } else {
                 FirstId::carry_over(&message.header, &mut put.header);
             }

@@ -6,6 +6,7 @@ mod delivery;
 mod groups;
 mod mismatches;
 mod names;
+mod pending;
 mod redrives;
 mod refusals;
 mod shortages;
