@@ -179,9 +179,10 @@ async fn deleting_a_queue_that_has_a_home_needs_the_right_to_reset_its_home() {
     host.json(&admin, "PUT", "/v1/queues/far", json!({"home": "berlin"}))
         .await
         .is(201);
-    host.call(&made[0], "DELETE", "/v1/queues/far")
-        .await
-        .problem(403, "not-permitted");
+    let refusal = host.call(&made[0], "DELETE", "/v1/queues/far").await;
+    let problem = refusal.problem(403, "not-permitted");
+    let detail = problem["detail"].as_str().unwrap();
+    assert!(detail.contains("has a \"home\""), "{detail}");
     host.call(&made[0], "DELETE", "/v1/queues/a").await.is(204);
     host.call(&admin, "DELETE", "/v1/queues/far").await.is(204);
 }

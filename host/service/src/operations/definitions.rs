@@ -163,7 +163,20 @@ impl Definitions<'_> {
         if let Ok(view) = self.handle().queues().get(queue.clone()).await
             && (view.attributes.target.is_set() || view.attributes.home.is_some())
         {
-            self.require_everywhere(Right::Define)?;
+            let attribute = match view.attributes.home {
+                Some(_) => "home",
+                None => "target",
+            };
+            self.require_everywhere(Right::Define).map_err(|error| {
+                let text = format!(
+                    "token \"{token}\" may not delete queue \"{queue}\", which has a \
+                     \"{attribute}\". The deletion resets that attribute, which affects more than \
+                     this queue, so it needs the right \"define\" on all queues. Ask an operator, \
+                     or use a token created with --define '*'",
+                    token = self.identity().name
+                );
+                ApiError::new(error.code, text)
+            })?;
         }
         self.check_queue_change(queue)?;
         self.check_bindings_of_queue(queue)?;
