@@ -85,6 +85,9 @@ pub(crate) struct Address {
     /// Whether the connection string tries to select a schema with `search_path` instead of the
     /// `schema` parameter.
     pub(crate) relies_on_search_path: bool,
+    /// A security parameter or `schema` that the connection string repeats with a different value.
+    /// Released versions use the last value, so this is a warning and not an error.
+    pub(crate) overridden: Option<&'static str>,
     pub(crate) tls: TlsSettings,
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) shown: String,
@@ -113,6 +116,12 @@ impl Address {
     pub(crate) fn parse_isolated(text: &str) -> io::Result<Self> {
         let text = text.trim();
         let mut parameters = Parameters::parse(text)?;
+        if let Some(key) = parameters.overridden {
+            return Err(invalid(format!(
+                "sets {key} more than once, with different values; keep only one"
+            )));
+        }
+        parameters.apply_tls_aliases();
         for (key, fix) in [
             ("password_file", "put the password in a secret"),
             ("passfile", "put the password in a secret"),
@@ -155,6 +164,7 @@ impl Address {
             relies_on_search_path: schema.is_none()
                 && common.get_options().is_some_and(sets_other_search_path),
             schema: schema.map_or_else(|| Ok("oncue".to_owned()), schema_name)?,
+            overridden: parameters.overridden,
             tls,
             password_file: parameters.take("password_file").map(PathBuf::from),
             shown: String::new(),

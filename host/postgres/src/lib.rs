@@ -112,6 +112,11 @@ impl Postgres {
         let mut checks = checks::all(&mut self.long_timeout_session(), &self.address)?;
         checks.extend(conflict);
         checks.extend(self.ignored_search_path());
+        checks.extend(self.address.overridden.map(|key| Check {
+            name: "database URL",
+            fact: format!("the store's URL sets {key} more than once, and the last value applies"),
+            cure: Some(format!("keep only the intended {key} in --store")),
+        }));
         Ok(checks)
     }
 

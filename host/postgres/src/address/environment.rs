@@ -41,6 +41,7 @@ pub(super) fn apply(
         let value = variable(name).filter(|it| key != "sslmode" || it != "disable");
         add(parameters, name, key, value);
     }
+    parameters.apply_tls_aliases();
     let requires_tls = variable("PGREQUIRESSL").is_some_and(|it| it.starts_with('1'));
     let mode = requires_tls.then(|| "require".to_owned());
     add(parameters, "PGREQUIRESSL", "sslmode", mode);

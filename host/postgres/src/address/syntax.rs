@@ -26,10 +26,26 @@ const GUARDED: [&str; 13] = [
     "schema",
 ];
 
+/// The values of `sslmode`, from the weakest to the strictest.
+const SSL_MODES: [&str; 6] = [
+    "disable",
+    "allow",
+    "prefer",
+    "require",
+    "verify-ca",
+    "verify-full",
+];
+
 /// The parameters of a connection string that have not been consumed yet. A repeated parameter
 /// keeps its last value.
 #[derive(Default)]
-pub(crate) struct Parameters(BTreeMap<String, Vec<u8>>);
+pub(crate) struct Parameters {
+    values: BTreeMap<String, Vec<u8>>,
+    /// Whether the string has `ssl=true` or `requiressl=1`.
+    requires_tls: bool,
+    /// A [`GUARDED`] parameter that was repeated with a different value, which may be weaker.
+    pub(super) overridden: Option<&'static str>,
+}
 
 impl Parameters {
     pub(super) fn parse(text: &str) -> io::Result<Self> {
@@ -38,18 +54,39 @@ impl Parameters {
             Some(rest) => parameters.read_url(rest)?,
             None => parameters.read_pairs(text)?,
         }
+        if parameters.requires_tls && parameters.has_mode_without_tls() {
+            return Err(invalid(
+                "requires TLS with ssl=true or requiressl=1, but has an sslmode that allows a \
+                 connection without TLS; remove one of these parameters",
+            ));
+        }
         Ok(parameters)
+    }
+
+    /// Raises `sslmode` to `require` if the string has `ssl=true` or `requiressl=1`. A stricter
+    /// mode stays in effect.
+    pub(super) fn apply_tls_aliases(&mut self) {
+        let is_weaker = self.get("sslmode").is_none() || self.has_mode_without_tls();
+        if self.requires_tls && is_weaker {
+            let mode = b"require".to_vec();
+            self.values.insert("sslmode".to_owned(), mode);
+        }
+    }
+
+    fn has_mode_without_tls(&self) -> bool {
+        let mode = self.get("sslmode");
+        matches!(mode.as_deref(), Some("disable" | "allow" | "prefer"))
     }
 
     /// Returns a parameter's value, even an empty one, without removing it.
     pub(super) fn get(&self, key: &str) -> Option<String> {
-        let value = self.0.get(key)?;
+        let value = self.values.get(key)?;
         Some(String::from_utf8_lossy(value).into_owned())
     }
 
     /// Removes a parameter and returns its value. An empty value counts as absent.
     pub(super) fn take_bytes(&mut self, key: &str) -> Option<Vec<u8>> {
-        self.0.remove(key).filter(|value| !value.is_empty())
+        self.values.remove(key).filter(|value| !value.is_empty())
     }
 
     /// Removes a parameter and returns its value as text. An empty value counts as absent.
@@ -60,7 +97,7 @@ impl Parameters {
 
     /// Removes a parameter and returns its value as text, even an empty one.
     pub(super) fn take_even_if_empty(&mut self, key: &str) -> Option<String> {
-        let value = self.0.remove(key)?;
+        let value = self.values.remove(key)?;
         Some(String::from_utf8_lossy(&value).into_owned())
     }
 
@@ -102,22 +139,30 @@ impl Parameters {
 
     /// Sets a parameter unless the connection string has already set it.
     pub(super) fn default_to(&mut self, key: &str, value: String) {
-        self.0.entry(key.to_owned()).or_insert(value.into_bytes());
+        self.values
+            .entry(key.to_owned())
+            .or_insert(value.into_bytes());
     }
 
     /// Returns the name of a parameter that has not been consumed.
     pub(super) fn first_left(&self) -> Option<&str> {
-        self.0.keys().next().map(String::as_str)
+        self.values.keys().next().map(String::as_str)
     }
 
     fn set(&mut self, key: &str, value: Vec<u8>) {
         // libpq accepts these two aliases for compatibility with JDBC and its own older versions.
-        let (key, value) = match (key, value.as_slice()) {
-            ("ssl", b"true") | ("requiressl", [b'1', ..]) => ("sslmode", b"require".to_vec()),
-            ("requiressl", _) => ("sslmode", b"prefer".to_vec()),
-            _ => (key, value),
-        };
-        self.0.insert(key.to_owned(), value);
+        match (key, value.as_slice()) {
+            ("ssl", b"true") | ("requiressl", [b'1', ..]) => self.requires_tls = true,
+            ("requiressl", _) => {}
+            _ => {
+                let earlier = self.values.get(key);
+                if earlier.is_some_and(|earlier| may_weaken(key, earlier, &value)) {
+                    let guarded = GUARDED.into_iter().find(|name| *name == key);
+                    self.overridden = self.overridden.or(guarded);
+                }
+                self.values.insert(key.to_owned(), value);
+            }
+        }
     }
 
     /// Sets a parameter from a percent-encoded component of a URL, unless the component is empty.
@@ -195,6 +240,15 @@ impl Parameters {
                 return Ok(());
             }
         }
+    }
+}
+
+/// Returns whether the `later` value of a repeated parameter may be weaker than the `earlier` one.
+fn may_weaken(key: &str, earlier: &[u8], later: &[u8]) -> bool {
+    let rank = |value: &[u8]| SSL_MODES.iter().position(|mode| mode.as_bytes() == value);
+    match key {
+        "sslmode" => rank(later) < rank(earlier),
+        _ => later != earlier,
     }
 }
 

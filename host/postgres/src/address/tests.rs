@@ -129,6 +129,43 @@ fn tls_is_never_weaker_than_the_string_or_the_environment_ask_for() {
 }
 
 #[test]
+fn an_alias_of_sslmode_never_lowers_the_mode() {
+    for (query, mode) in [
+        ("sslmode=verify-full&ssl=true", Some(Mode::VerifyFull)),
+        ("ssl=true&sslmode=verify-full", Some(Mode::VerifyFull)),
+        ("sslmode=verify-full&requiressl=1", Some(Mode::VerifyFull)),
+        ("sslmode=verify-full&requiressl=0", Some(Mode::VerifyFull)),
+        ("ssl=true&requiressl=0", Some(Mode::Require)),
+        ("ssl=true&sslmode=prefer", None),
+    ] {
+        let url = format!("postgres://db/q?{query}");
+        for address in [parse(&url), Address::parse_isolated(&url)] {
+            assert_eq!(address.ok().map(|it| it.tls.mode), mode, "{query}");
+        }
+    }
+    for (value, mode) in [("verify-full", Mode::VerifyFull), ("prefer", Mode::Require)] {
+        let variable = |name: &str| (name == "PGSSLMODE").then(|| value.to_owned());
+        let address = Address::parse_in("host=db ssl=true", variable).expect(value);
+        assert_eq!(address.tls.mode, mode);
+    }
+}
+
+#[test]
+fn a_repeated_parameter_that_may_weaken_the_connection_is_reported() {
+    for (query, key) in [
+        ("sslmode=verify-full&sslmode=require", Some("sslmode")),
+        ("sslmode=require&sslmode=verify-full", None),
+        ("sslmode=require&sslmode=require", None),
+        ("sslrootcert=system&sslrootcert=", Some("sslrootcert")),
+        ("user=a&user=b", None),
+    ] {
+        let url = format!("postgres://db/q?{query}");
+        assert_eq!(parse(&url).expect(query).overridden, key, "{query}");
+        assert_eq!(Address::parse_isolated(&url).is_err(), key.is_some());
+    }
+}
+
+#[test]
 fn a_variable_stops_a_host_only_where_libpq_would_enforce_it() {
     const MISSING: &str = "/nonexistent/file.pem";
     let (require, verify) = ("host=db sslmode=require", "host=db sslmode=verify-full");
