@@ -71,22 +71,36 @@ const READ: &str = "
         AND start < $3 + (SELECT start FROM log WHERE number = $1 + 1)
     ORDER BY number";
 
+/// The statement that makes an uploaded snapshot the current one. If the current snapshot's number
+/// is damaged, its checksum still identifies the log entry at which it was taken.
 const PUBLISH: &str = "
     UPDATE base SET id = $1, begun = 0, number = $2, checksum = $3, start = $4, parts = $5,
         bytes = $6, message_bytes = $7, parts_checksum = $8
-    WHERE begun = $1 AND number <= $2 AND (SELECT count(*) FROM base_parts WHERE id = $1) = $5
+    WHERE begun = $1 AND (number <= $2
+            OR EXISTS (SELECT FROM log WHERE log.number <= $2 AND log.checksum = base.checksum))
+        AND (SELECT count(*) FROM base_parts WHERE id = $1) = $5
         AND (EXISTS (SELECT FROM log WHERE number = $2 AND checksum = $3)
             OR (number < $2 AND EXISTS (SELECT FROM lease WHERE epoch = 0 FOR SHARE)))
     RETURNING true";
 
 /// The query that returns a row if snapshot parts or log entries are missing. It reads the current
 /// snapshot's position itself, so that concurrent pruning does not look like a gap.
+///
+/// It also returns a row if the log contradicts that position. The snapshot's last entry and the
+/// next one both record the checksum, and one match is enough. If the log has neither entry, the
+/// checksum must not belong to another entry.
 const GAP: &str = "
     SELECT FROM base
     WHERE (SELECT count(*) FROM base_parts WHERE base_parts.id = base.id) < parts
         OR (SELECT count(*) FROM log
             WHERE log.number > greatest($1::bigint, base.number) AND log.number <= $2::bigint
-        ) < $2::bigint - greatest($1::bigint, base.number)";
+        ) < $2::bigint - greatest($1::bigint, base.number)
+        OR (base.id <> 0 AND coalesce(
+            (SELECT bool_and(base.checksum <>
+                    CASE log.number WHEN base.number THEN log.checksum ELSE log.previous END)
+                FROM log WHERE log.number IN (base.number, base.number + 1)),
+            EXISTS (SELECT FROM log WHERE log.checksum = base.checksum)
+        ))";
 
 /// The statement that deletes obsolete log entries and snapshot parts. Each run deletes at most
 /// 4,096 entries, about 8 MiB of entries, and two snapshot parts.

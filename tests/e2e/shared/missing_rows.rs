@@ -125,6 +125,37 @@ fn an_idle_owner_replaces_missing_rows_before_any_host_needs_them() {
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_damaged_snapshot_header_is_replaced_and_not_reported_as_lost_commits() {
+    let database = Database::start();
+    let machine = || Machine::new(&database.url(), Duration::from_secs(600));
+    let owning = machine();
+    let owner = owning.own();
+    let run_a_pass = || (0..100).for_each(|_| owner.step_base());
+    for number in 0..5 {
+        commit(&owner, number).unwrap();
+    }
+    owning.beat(&owner);
+    database.psql("DELETE FROM oncue.log WHERE number = 3");
+    run_a_pass();
+    let damages = ["checksum # 4", "number + 1", "number + 1000"];
+    for (number, damage) in (5..).zip(damages) {
+        commit(&owner, number).unwrap();
+        owning.beat(&owner);
+        let (column, _) = damage.split_once(' ').unwrap();
+        database.psql(&format!("UPDATE oncue.base SET {column} = {damage}"));
+        let joining = machine();
+        let mut follower = joining.follow();
+        for _ in 0..20 {
+            follower.step().unwrap();
+        }
+        assert!(follower.digest().is_err(), "{damage}");
+        run_a_pass();
+        catch_up(&mut follower, &owner);
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_gap_in_the_log_can_be_accepted_after_the_later_entries_are_discarded() {
     let database = Database::start();
     let ([_home], [host]) = hosts::start(&database.url(), &[]);

@@ -105,7 +105,8 @@ pub trait Connection: Send {
     /// Returns whether the database lacks a part of the current snapshot, or a log entry with a
     /// number above `after` and up to `last`. Entries that the snapshot replaces are ignored.
     ///
-    /// This only counts rows, so it does not detect damaged contents.
+    /// Also returns `true` if the log contradicts the snapshot's position. This does not read the
+    /// batches, so it does not detect damage to them.
     fn has_gap(&mut self, after: u64, last: u64) -> io::Result<bool>;
 
     /// Deletes a limited amount of obsolete data from the database. Returns `false` if there was

@@ -92,9 +92,10 @@ impl BaseSnapshotWriter {
         let has_gap = self.gap_check.step(self.connection.as_mut(), &state)?;
         if has_gap {
             tracing::warn!(
-                "the database lacks a log entry or a part of the base snapshot, so a new host \
-                 could not load the store; writing a new snapshot from this host's copy. Find out \
-                 what deleted rows from the tables \"log\" or \"base_parts\""
+                "the database lacks a log entry or a part of the base snapshot, or the snapshot's \
+                 header is damaged, so a new host could not load the store; writing a new snapshot \
+                 from this host's copy. Find out what changed the tables \"log\", \"base\" or \
+                 \"base_parts\""
             );
         }
         let written = match has_gap || self.is_due(&state) {

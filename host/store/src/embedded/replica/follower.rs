@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use super::base_check::BaseCheck;
 use super::base_snapshot;
 use super::copy::{CopyState, Filling, LocalCopy};
 use super::salvaged_copy::flush_before_closing;
@@ -58,8 +59,7 @@ pub struct Follower {
     /// have handed it over.
     reason: Option<Reason>,
     is_claimed: bool,
-    /// The id of a base snapshot that was found to be damaged.
-    damaged_base: Option<u64>,
+    base_check: BaseCheck,
     /// The monotonic time at which the next checkpoint is due.
     next_checkpoint: Duration,
     /// The error message from the last iteration of the replication loop, if it failed.
@@ -104,7 +104,7 @@ impl Follower {
             first_end: None,
             reason: None,
             is_claimed: false,
-            damaged_base: None,
+            base_check: BaseCheck::default(),
             next_checkpoint: Duration::ZERO,
             trouble: None,
         })
@@ -286,6 +286,7 @@ impl Follower {
         let lease = &state.lease;
         self.candidate
             .observe(Some(lease), member.clock.stopwatch());
+        self.candidate.check_length(lease, member);
         if lease.epoch == 0 && state.base.is_none() && state.is_base_begun {
             return Err(io::Error::other(
                 "a restore into the store has not finished; wait for it to finish, or run the \
@@ -305,23 +306,6 @@ impl Follower {
         Ok(state)
     }
 
-    /// Fails if this follower has previously found the snapshot `base` to be damaged. In that case,
-    /// it also asks the host that owns the store to write a new snapshot.
-    fn check_base(&self, base: &BaseSnapshot) -> Result<(), Fault> {
-        if self.damaged_base == Some(base.id) {
-            let next = base.position.number + 1;
-            self.log
-                .member
-                .note(base_snapshot::WANTED, Some(next.to_string()));
-            return Err(Fault::Database(io::Error::other(
-                "the base snapshot in the database is damaged; wait for the host that owns the \
-                 store to write a new snapshot. If no host owns it, start one that has a local \
-                 copy of the store. Restore a backup only if there is no such host",
-            )));
-        }
-        Ok(())
-    }
-
     /// Discards this host's replica, so that it can be rebuilt from the snapshot `base`. Call this
     /// if the replica cannot catch up, because log entries were pruned or damaged.
     ///
@@ -330,9 +314,10 @@ impl Follower {
     /// # Errors
     /// Fails and keeps the replica if it contains commits that the database has lost.
     fn discard_outdated(&mut self, base: &BaseSnapshot) -> Result<(), Fault> {
-        self.check_base(base)?;
+        let verified = self.base_check.verify(&self.log, base);
+        verified.map_err(Fault::Database)?;
         let Some(shared) = TermHistory::of_base(&self.log, base).map_err(Fault::Database)? else {
-            self.damaged_base = Some(base.id);
+            self.base_check.reject(base);
             return Ok(());
         };
         // A failed read may be temporary, so it is retried like a failure of the database.
@@ -356,11 +341,14 @@ impl Follower {
     /// from the database.
     fn fill(&mut self, state: &State) -> Result<(), Fault> {
         let base = state.base.unwrap_or_default();
-        self.check_base(&base)?;
+        let checked = self.base_check.check(&self.log, &base);
+        checked.map_err(Fault::Database)?;
         let filling = match &mut self.copy.stage {
             CopyState::Filling(filling) if filling.base == base => filling,
             stage => {
                 *stage = CopyState::Empty;
+                let verified = self.base_check.verify(&self.log, &base);
+                verified.map_err(Fault::Database)?;
                 return self.copy.begin_fill(base).map_err(Fault::Disk);
             }
         };
@@ -373,7 +361,7 @@ impl Follower {
         } else if filling.checksum == base.checksum {
             return self.copy.end_fill(state.origin).map_err(Fault::Disk);
         }
-        self.damaged_base = Some(base.id);
+        self.base_check.reject(&base);
         Ok(())
     }
 

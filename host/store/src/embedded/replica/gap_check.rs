@@ -1,7 +1,8 @@
 //! Looks for rows that are missing from a shared store's database.
 //!
 //! The owner reads only its local copy, so it would not notice that the database lacks a log entry
-//! or a part of the base snapshot. The check counts rows, and does not verify their contents.
+//! or a part of the base snapshot. The check counts rows and compares the snapshot's position with
+//! the log. It does not verify the batches.
 
 use std::io;
 use std::ops::Range;

@@ -3,6 +3,7 @@
 //! Every host keeps a local copy of the tables. A follower applies the shared log to its copy, and
 //! opens the copy as a store when it wins the lease.
 
+mod base_check;
 pub(super) mod base_snapshot;
 pub(super) mod copy;
 pub(super) mod follower;
