@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_postgres::Postgres;
-use oncue_store::cluster::Identity;
+use oncue_store::cluster::{Identity, MAX_LEASE};
 use oncue_terminal::exit::Failure;
 use ureq::http::Uri;
 
@@ -13,7 +13,6 @@ use crate::config::Config;
 use crate::listener::scheme;
 
 const MIN_LEASE: Duration = Duration::from_millis(500);
-const MAX_LEASE: Duration = Duration::from_secs(3600);
 
 /// The maximum length of the `host-name` setting, in bytes.
 const MAX_NAME: usize = 255;

@@ -13,13 +13,14 @@ use crate::statements::{identity, number, to_bigint};
 /// The statement that writes a host's status to the `hosts` table.
 ///
 /// It commits asynchronously, so that hosts can still report their status while synchronous commits
-/// hang.
+/// hang. It limits the lease's length to an hour, because a damaged value could overflow.
 const ANNOUNCE: &str = "
     WITH gone AS (
         DELETE FROM hosts WHERE nonce IN (
             SELECT nonce FROM hosts WHERE nonce <> $1 AND (seen < now() - interval '1 hour'
                 OR name = $2 AND (url = $3
-                    OR seen < now() - (SELECT length_ms FROM lease) * interval '1 ms'))
+                    OR seen < now() - interval '1 ms'
+                        * (SELECT least(greatest(length_ms, 0), 3600000) FROM lease)))
             FOR UPDATE SKIP LOCKED
         )
     )

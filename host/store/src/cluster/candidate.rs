@@ -5,8 +5,12 @@ use std::time::Duration;
 use oncue_core::canary::canary;
 
 use super::database::Lease;
-use super::member::Member;
+use super::member::{MAX_LEASE, Member};
 use super::roster::Reason;
+
+const DAMAGED_LENGTH: &str = "the lease's length in the database is damaged, so a failover would \
+     take an hour. In the table \"lease\", set length_ms to the store-lease setting of the host \
+     that holds the lease, in milliseconds";
 
 /// How many extra heartbeat intervals an unhealthy host waits before it tries to become the store's
 /// owner. The delay lets a healthy host take over first.
@@ -28,6 +32,8 @@ pub(crate) struct Candidate {
     /// Why this host has postponed taking over the store, and the monotonic time at which to check
     /// again.
     objection: Option<(String, Duration)>,
+    /// The length of the owner's lease at the last poll, or zero if the store had no owner.
+    length: Duration,
 }
 
 impl Candidate {
@@ -43,13 +49,34 @@ impl Candidate {
         }
     }
 
+    /// Records the lease's length, and logs a warning once if it would delay a failover.
+    pub(crate) fn check_length(&mut self, lease: &Lease, member: &Member) {
+        let length = match lease.nonce {
+            0 => Duration::ZERO,
+            _ => lease.length,
+        };
+        if std::mem::replace(&mut self.length, length) == length {
+            return;
+        }
+        if length > MAX_LEASE {
+            tracing::warn!("{DAMAGED_LENGTH}");
+        } else if length > member.lease() {
+            tracing::warn!(
+                "a failover would take {length:?}, because the owner's lease is longer than this \
+                 host's store-lease setting. If the owner's setting is not that long, correct \
+                 length_ms in the database's table \"lease\""
+            );
+        }
+    }
+
     /// Returns whether the lease has gone without a heartbeat for its whole duration.
     pub(crate) fn has_expired(&self, lease: &Lease) -> bool {
-        self.unchanged_for >= lease.length
+        self.unchanged_for >= lease.length.min(MAX_LEASE)
     }
 
     pub(crate) fn objection(&self) -> Option<&str> {
-        self.objection.as_ref().map(|(why, _)| why.as_str())
+        let objection = self.objection.as_ref().map(|(why, _)| why.as_str());
+        objection.or((self.length > MAX_LEASE).then_some(DAMAGED_LENGTH))
     }
 
     /// Returns whether this host may try to become the store's owner, according to the callback
@@ -90,7 +117,7 @@ impl Candidate {
             (0, Some(name)) if *name == member.identity().name => return Some(Reason::Handover),
             (0, Some(_)) => (Reason::Released, head_start),
             (nonce, _) if nonce == member.nonce() => return Some(Reason::Resumed),
-            _ => (Reason::LeaseExpired, lease.length),
+            _ => (Reason::LeaseExpired, lease.length.min(MAX_LEASE)),
         };
         let yields = is_hindered || member.is_unfit();
         (self.unchanged_for >= wait + head_start * u32::from(yields)).then_some(reason)

@@ -23,6 +23,9 @@ use crate::random::Random;
 /// The default duration of the owner's lease.
 pub const LEASE: Duration = Duration::from_secs(5);
 
+/// The longest lease that a host can be configured with.
+pub const MAX_LEASE: Duration = Duration::from_secs(3600);
+
 const BEATS_PER_LEASE: u32 = 5;
 
 /// How long the store's owner keeps starting new work after its last successful lease renewal, in

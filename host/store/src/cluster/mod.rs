@@ -28,6 +28,6 @@ pub use self::database::{
 };
 pub(crate) use self::mark::Mark;
 pub use self::mark::origin_of_copy;
-pub use self::member::{Identity, LEASE, Member, Presence, Role};
+pub use self::member::{Identity, LEASE, MAX_LEASE, Member, Presence, Role};
 pub use self::roster::{Condition, HostReport, HostRow, Reason, Roster, Takeover, reports_unfit};
 pub(crate) use self::shared_log::{Mismatch, SharedLog};

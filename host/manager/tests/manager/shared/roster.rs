@@ -1,7 +1,10 @@
 //! What people see of the hosts, and the alarms about them.
 
+use std::time::Duration;
+
 use oncue_core::code::Code;
 use oncue_manager::contract::hosts::hosts_view;
+use oncue_store::embedded::Step;
 
 use super::{HOUR, Owner, World};
 use crate::amqp_messages::published;
@@ -86,6 +89,20 @@ fn a_roster_that_cannot_be_read_is_one_alarm_and_accuses_no_host() {
         a.rig.handle.hosts().summary,
         "a cannot reach the database: connection refused"
     );
+}
+
+#[test]
+fn a_damaged_lease_length_is_reported_and_does_not_prevent_a_failover() {
+    let world = World::new();
+    let (mut a, mut b) = (world.own("a", 0), world.join("b", 0));
+    world.database.0.lock().roster.state.lease.length = Duration::from_millis(1 << 30);
+    world.pass(40, &mut a, || _ = b.follow());
+    assert!(raised(&mut a).contains(&"no-follower"));
+    assert!(b.member.report().trouble.unwrap().contains("length_ms"));
+    a.kill();
+    assert_eq!(b.follow(), Step::Idle);
+    world.freeze(HOUR.unsigned_abs() + 5_000);
+    assert_eq!(b.follow(), Step::Claimed);
 }
 
 #[test]
