@@ -181,8 +181,10 @@ alarms! {
          and then on all the others";
     /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
-        "check the database and the network; the hosts resume automatically when the database \
-         responds";
+        "if the error reports missing tables or rows, check that --store names the right store, \
+         and save a running host's data with oncue backup before you restore anything. If the \
+         database does not respond, check the database and the network; the hosts resume \
+         automatically when it responds";
     /// There is no standby host that could take over if the active host fails.
     NoFollower = "no-follower",
         "start another host on this store, or run oncue hosts to see why the followers are not \

@@ -303,8 +303,9 @@ impl Stall {
                 false => "",
             };
             format!(
-                "queue \"{queue}\": attempts have failed for {duration} and none has succeeded \
-                 ({messages} on the queue, {retrying} waiting for a retry){expired}",
+                "queue \"{queue}\": at least one attempt has failed, and none has succeeded in the \
+                 last {duration} ({messages} on the queue, {retrying} waiting for a \
+                 retry){expired}",
                 queue = seen.queue,
                 duration = coarse(lasted),
                 messages = number_of(unsigned(counts.depth()), "message"),

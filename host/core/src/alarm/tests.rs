@@ -151,6 +151,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
     );
     assert!(Alarm::CircuitOpen.cure("mail").contains("plugin promote"));
     assert!(Alarm::Quarantined.cure("echo").contains("includes a fix"));
+    assert!(Alarm::DatabaseUnreachable.cure("").contains("missing"));
     assert!(Alarm::DepthHigh.cure("orders").contains("add consumers"));
     assert!(Alarm::HeldByError.cure("orders").contains("missing secret"));
     assert!(

@@ -120,6 +120,21 @@ fn messages_that_all_wait_for_a_retry_raise_an_alarm() {
 }
 
 #[test]
+fn the_alarm_for_a_waiting_retry_reports_only_the_time_since_the_last_success() {
+    let mut rig = served(&[("retry.initial", "1h"), ("retry.max", "1h")]);
+    rig.put("q", "bad");
+    fail_all(&mut rig, retry);
+    pass(&mut rig, 24, &mut |_| {});
+    rig.put("q", "good");
+    assert_eq!(rig.run_all(), ["good"]);
+    pass(&mut rig, 10, &mut |_| {});
+    let detail = rig.alarm("queue-failing").expect("an alarm").detail;
+    let (_, time) = detail.split_once("succeeded in the last ").expect("a time");
+    let (seconds, _) = time.split_once("s (").expect("seconds");
+    assert!(seconds.parse::<u64>().unwrap() <= 50, "{detail}");
+}
+
+#[test]
 fn a_failing_queue_gets_no_new_grace_period_after_a_restart() {
     let mut rig = served(&[("retry.initial", "1h"), ("retry.max", "1h")]);
     rig.put("q", "m");
