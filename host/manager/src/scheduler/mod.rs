@@ -30,6 +30,7 @@ pub(crate) mod homes;
 pub(crate) mod host_alarms;
 pub mod inheritance;
 mod interrupted_tasks;
+mod lost_settings;
 pub(crate) mod machines;
 pub mod main_loop;
 pub(crate) mod notes;

@@ -17,6 +17,7 @@ use super::declared::conflicts::{adoption_fault, attribute_faults};
 use super::declared::warnings::{handler_warnings, retry_order_warning};
 use super::definitions::processes::stage_process_removal;
 use super::exchanges::{check_subscriptions, with_manifest_routing};
+use super::lost_settings::lost_settings;
 use super::main_loop::Manager;
 use super::overridden_trigger::warn_of_overridden_triggers;
 use super::staged::Staged;
@@ -151,7 +152,14 @@ impl Manager {
         let mut queues = left_out(catalog, process, definitions);
         queues.extend(claimed);
         refuse_backout_cycles(catalog, &queues)?;
+        let lost = lost_settings(catalog, &processes, &queues);
+        let plugin = update.name.clone();
         let staged = self.stage_definitions(processes, queues, now);
+        let staged = staged.after(move |_, _| {
+            for warning in lost {
+                tracing::warn!(%plugin, "{warning}");
+            }
+        });
         // A plugin without queues is quarantined. Its bindings stay, so that no message is missed.
         Ok(match definitions.queues.is_empty() {
             true => staged,

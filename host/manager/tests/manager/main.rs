@@ -35,6 +35,7 @@ mod groups;
 mod homes;
 mod idle_waits;
 mod logged;
+mod lost_settings;
 mod memory;
 mod one_thread;
 mod orders;
