@@ -471,3 +471,14 @@ fn a_run_obeys_the_byte_limit_of_a_declared_queue() {
     let refused = rig.ask(handle.queues().run_schedule(name("q")));
     assert_eq!(refused.unwrap_err().code, Code::QueueFull);
 }
+
+#[test]
+fn a_schedule_cannot_set_the_properties_that_the_host_adds() {
+    let mut rig = hourly(&[]);
+    let own = serde_json::json!({TIME_PROPERTY: "never", MISSED_PROPERTY: "7"});
+    let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "properties": own}});
+    let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+    rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
+    rig.advance(HOUR);
+    assert_eq!(times(&rig, "q"), ["1970-01-01T01:00:00+00:00+0"]);
+}

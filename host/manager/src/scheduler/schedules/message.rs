@@ -33,7 +33,11 @@ pub(super) fn scheduled_put(
     due: DueTime,
 ) -> Result<Put, ApiError> {
     let (queue, attributes, now) = (&entry.name, &entry.attributes, shared.now());
+    // Earlier releases accepted these names in a schedule, so they are dropped, not refused.
+    let reserved = [TIME_PROPERTY, MISSED_PROPERTY];
+    let is_reserved = |name: &str| reserved.iter().any(|it| it.eq_ignore_ascii_case(name));
     let own = schedule.properties.iter();
+    let own = own.filter(|(name, _)| !is_reserved(name));
     let mut properties: Vec<_> = own.map(|(n, v)| (n.clone(), v.clone())).collect();
     properties.push((TIME_PROPERTY.to_owned(), timetable.written(due.at)));
     if due.missed > 0 {
