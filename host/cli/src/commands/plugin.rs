@@ -10,6 +10,7 @@ use oncue_core::quantity::number_of;
 use oncue_terminal::cells;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
+use serde_json::Value;
 
 use super::{Context, done, failures, rollout, short_digest, workers};
 use crate::args::operations::{PluginArg, PluginCommand, WaitArgs};
@@ -326,14 +327,39 @@ fn rollback(context: &Context, args: &PluginArg) -> Result<(), Failure> {
     ));
     let answer = context.client.ask(request)?;
     let digest = short_digest(&decode::<RolledBack>(&answer)?.digest);
+    // The rollback has succeeded, so a failed lookup only makes the advice less specific.
+    let look_up = |kind: &str| context.client.ask(Request::get(&[kind, name])).ok();
+    let plugin = look_up("plugins").and_then(|it| decode::<PluginView>(&it).ok());
+    let advice = rollback_advice(plugin.as_ref(), look_up("processes").as_ref());
     let sentence = format!(
         "plugin \"{name}\" now uses version {digest}. The rollback lasts until you put a \
          different build in the plugins directory; copying the same build again does not end the \
-         rollback. The manifest file is not reverted, so undo any manifest changes yourself. If \
-         you paused a rollout, rollout.share is still 0; raise it, or the next version gets all \
-         messages at once"
+         rollback{advice}"
     );
     done(context, &answer, &sentence)
+}
+
+/// Returns the sentences of advice that may apply after a rollback, given the views of the plugin
+/// and its process. A view is `None` if it could not be read.
+fn rollback_advice(plugin: Option<&PluginView>, process: Option<&Value>) -> String {
+    // An embedded manifest is reverted together with its component.
+    let is_embedded = plugin.iter().flat_map(|it| &it.facts).any(|fact| {
+        matches!(fact.as_slice(), [key, at] if key == "manifest" && at.starts_with("embedded in "))
+    });
+    let may_be_paused = process.is_none_or(|it| {
+        !it["origins"]["rollout.share"].is_null() && it["attributes"]["rollout"]["share"] == 0
+    });
+    let mut advice = String::new();
+    if !is_embedded {
+        advice.push_str(". A manifest file is not reverted; if you changed one, undo that change");
+    }
+    if may_be_paused {
+        advice.push_str(
+            ". If you paused a rollout, rollout.share is still 0; raise it, or the next version \
+             gets all messages at once",
+        );
+    }
+    advice
 }
 
 #[cfg(test)]
@@ -393,6 +419,25 @@ mod tests {
         assert!(warns(json!({ "memory": "operator" })));
         assert!(!warns(json!({ "output": "operator" })));
         assert!(!warns(json!({ "memory": "manifest" })));
+    }
+
+    #[test]
+    fn a_rollback_gives_only_the_advice_that_may_apply() {
+        let plugin = |at: &str| sample::<PluginView>(json!({ "facts": [["manifest", at]] }));
+        let packed = plugin("embedded in p.wasm");
+        let advice = |share: u8, origins: Value| {
+            let attributes = json!({ "rollout": { "share": share } });
+            let process = json!({ "attributes": attributes, "origins": origins });
+            rollback_advice(Some(&packed), Some(&process))
+        };
+        assert_eq!(advice(0, json!({})), "");
+        assert_eq!(advice(10, json!({ "rollout.share": "operator" })), "");
+        assert!(advice(0, json!({ "rollout.share": "operator" })).contains("still 0"));
+        let overridden = plugin("p.toml, which overrides the manifest embedded in p.wasm");
+        for plugin in [Some(&overridden), None] {
+            let advice = rollback_advice(plugin, None);
+            assert!(advice.contains("not reverted") && advice.contains("still 0"));
+        }
     }
 
     #[test]
