@@ -37,13 +37,46 @@ for os.environ["TZ"] in ("Europe/Berlin", "Etc/GMT+10", "UTC-0:30"):
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn other_locales_and_local_time_zones_are_refused() {
+    run(SCRIPT);
+}
+
+/// Runs a Python script in a new project, and asserts that it succeeds.
+fn run(script: &str) {
     require(&["python3"]);
     let place = tempfile::tempdir().expect("a temporary directory");
     let output = Command::new("python3")
-        .args(["-S", "-c", SCRIPT])
+        .args(["-S", "-c", script])
         .current_dir(new_project(place.path(), "rates", "python"))
         .output()
         .expect("python3 runs");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors}");
+}
+
+const ZONE_NAMES: &str = r#"
+import logging, runpy, time
+
+# These two functions name the zone as wasi-libc does.
+gmtime, strftime = time.gmtime, time.strftime
+time.gmtime = lambda seconds=None: time.struct_time((*gmtime(seconds), "UTC", 0))
+time.strftime = lambda form, moment: (
+    (getattr(moment, "tm_zone", None) or "") if form == "%Z" else strftime(form, moment)
+)
+runpy.run_path("oncue_entry/strftime.py")["install"]()
+
+epoch = time.gmtime(0)
+assert (epoch, epoch.tm_zone, epoch.tm_gmtoff) == (gmtime(0), "GMT", 0)
+assert time.strftime("%Z", time.gmtime()) == "GMT"
+assert time.strftime("%Z", tuple(epoch)) == "UTC"
+assert time.strftime("%Z", (*epoch[:8], -1)) == ""
+
+logging.Formatter.converter = time.gmtime
+record = logging.makeLogRecord({"created": 0})
+assert logging.Formatter().formatTime(record, "%Y %Z") == "1970 GMT"
+"#;
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn time_zones_have_the_names_that_glibc_gives_them() {
+    run(ZONE_NAMES);
 }

@@ -1,10 +1,12 @@
 """Makes `strftime` behave as it does on Linux. wasi-libc lacks several of glibc's directives and
-flags, and returns an empty string for a whole format that contains one of them."""
+flags, and returns an empty string for a whole format that contains one of them. Its names
+for the time zone also differ from glibc's."""
 
 import time
 from typing import Any
 
 _original = time.strftime
+_original_gmtime = time.gmtime
 
 # The default padding of each numeric directive.
 _NUMBERS = dict.fromkeys("CdGgHIjMmSUuVWwYy", "0") | dict.fromkeys("ekls", "_")
@@ -15,6 +17,9 @@ _SUBSTITUTES = {"k": "H", "l": "I", "P": "p"}
 
 def _field(flags: str, width: int, letter: str, moment: Any) -> str:
     text = _original("%" + _SUBSTITUTES.get(letter, letter), moment)
+    if letter == "Z" and not text and moment[8] >= 0:
+        # glibc uses the local zone for a time that names none, unless `tm_isdst` is unknown.
+        text = "UTC"
     padding = flags.rstrip("^#")[-1:] or _NUMBERS.get(letter)
     if letter in _NUMBERS:
         width = width if padding == "-" else max(width, len(text))
@@ -46,6 +51,16 @@ def _strftime(template: str, moment: Any = None, /) -> str:
     return result
 
 
+class _Gmtime:
+    """Replaces `time.gmtime`, and names the zone GMT. A plain function would become a bound method
+    in `logging.Formatter.converter = time.gmtime`."""
+
+    __name__ = "gmtime"
+
+    def __call__(self, seconds: float | None = None, /) -> time.struct_time:
+        return time.struct_time((*_original_gmtime(seconds), "GMT", 0))
+
+
 def install() -> None:
-    """Replaces `time.strftime`, which the classes of `datetime` also call."""
-    vars(time).update(strftime=_strftime)
+    """Replaces `time.gmtime`, and `time.strftime`, which the classes of `datetime` also call."""
+    vars(time).update(gmtime=_Gmtime(), strftime=_strftime)
