@@ -78,8 +78,11 @@ function checkContents(part: object, others: Refused, refuse: (what: string) => 
 
 const { rawJSON } = JSON as JSON & { rawJSON(text: string): unknown };
 
-/** Returns a value as JSON. Throws a `TypeError` if a part would be lost, or is one of `others`. */
-export function toJson(value: unknown, others: Refused = []): string {
+/**
+ * Returns a value as JSON. Throws a `TypeError` if a part would be lost, or is one of `others`.
+ * With `keepsNumbers`, numbers from 2^53 get an exponent, so that `fromJson` returns numbers.
+ */
+export function toJson(value: unknown, others: Refused = [], keepsNumbers = false): string {
   const refuse = (what: unknown): never => {
     throw new TypeError(`JSON cannot hold ${what}`);
   };
@@ -88,7 +91,10 @@ export function toJson(value: unknown, others: Refused = []): string {
   const checked = function (this: Record<string, unknown>, key: string, part: unknown) {
     if (typeof part === "bigint") return rawJSON(String(part));
     if (part === null && this[key] instanceof Date) refuse(`an invalid date${at(key)}`);
-    if (typeof part === "number" && !Number.isFinite(part)) refuse(`${part}${at(key)}`);
+    if (typeof part === "number") {
+      if (!Number.isFinite(part)) refuse(`${part}${at(key)}`);
+      return keepsNumbers && Math.abs(part) >= 2 ** 53 ? rawJSON(part.toExponential()) : part;
+    }
     // The result of a `toJSON` method may still contain that method.
     if (typeof part === "function" && key !== "toJSON") refuse(`a function${at(key)}; call it`);
     if (typeof part === "object" && part !== null) {

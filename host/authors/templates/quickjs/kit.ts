@@ -354,7 +354,7 @@ export const state = {
 
   /** Stores a value as JSON. */
   setJson(key: string, value: unknown, options?: StateOptions): void {
-    state.setText(key, stringify(value), options);
+    state.setText(key, toJson(value, KIT_CLASSES, true), options);
   },
 
   /** Removes a key, if it is there. */
