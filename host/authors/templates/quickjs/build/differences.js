@@ -13,6 +13,51 @@ import { isFunction, walk } from "./syntax.js";
 /** @type {(file: string) => boolean} */
 const isPackage = (file) => /(^|\/)node_modules\//.test(file);
 
+/** Syntax whose parts may be skipped, or may run later. */
+const UNCERTAIN = /^(Conditional|Logical|Chain|Class)|Function|Pattern$/;
+
+/**
+ * Calls `visit` for the nodes that `statement` is certain to evaluate, in the functions that it
+ * calls by name too. A function is followed only up to its first branch or loop.
+ * @param {Node} statement
+ * @param {Map<string, Node>} functions The functions to follow. Each is removed when it is called.
+ * @param {(node: Node) => void} visit
+ * @returns {boolean} Whether the next statement is certain to run.
+ */
+function walkCertain(statement, functions, visit) {
+  if (/^(?!Expression|Return).*Statement$/.test(statement.type)) return false;
+  walk(statement, (node) => {
+    visit(node);
+    const fn = node.type === "CallExpression" && functions.get(node.callee.name);
+    if (fn && !fn.async && !fn.generator) {
+      functions.delete(node.callee.name);
+      const body = fn.expression ? [fn.body] : fn.body.body;
+      for (const it of body) if (!walkCertain(it, functions, visit)) break;
+    }
+    return !UNCERTAIN.test(node.type) && !/^(&&|\|\||\?\?)=$/.test(node.operator);
+  });
+  return statement.type !== "ReturnStatement";
+}
+
+/**
+ * Returns the functions that the top level of `program` declares and never replaces, by name.
+ * @type {(program: Node) => Map<string, Node>}
+ */
+function topLevelFunctions(program) {
+  const functions = new Map();
+  for (const statement of program.body) {
+    if (statement.type === "FunctionDeclaration") functions.set(statement.id.name, statement);
+    for (const { id, init } of statement.declarations ?? []) {
+      const value = /^__name\d*$/.test(init?.callee?.name) ? init.arguments[0] : init;
+      if (id.name && value && isFunction(value)) functions.set(id.name, value);
+    }
+  }
+  walk(program, (node) => {
+    if (node.type === "AssignmentExpression") functions.delete(node.left.name);
+  });
+  return functions;
+}
+
 /**
  * Finds top-level code that reads a `const`, `let` or class before its declaration has run, as in
  * an import cycle. Node throws, but the bundler declares them with `var`, which is undefined.
@@ -31,19 +76,24 @@ function earlyReads({ code, map }) {
   const originOf = ({ loc }) => sourceMap.findEntry(loc.start.line - 1, loc.start.column);
   /** @type {Difference[]} */
   const found = [];
-  walk(program, (node) => {
+  /** @type {(node: Node, runsAt: number) => void} */
+  const check = (node, runsAt) => {
     const declared = node.type === "Identifier" && variables.get(node.name);
-    if (declared && node.start < declared.start && node.parent.id !== node) {
-      const use = originOf(node);
-      const { originalSource, originalLine, originalColumn } = originOf(declared);
-      const source = map.sourcesContent[map.sources.indexOf(originalSource)] ?? "";
-      const line = source.split("\n")[originalLine] ?? "";
-      if (!/\b(const|let|class)\s+$/.test(line.slice(0, originalColumn))) return false;
-      const text =
-        `a variable is used before its declaration at ${originalSource}:${originalLine + 1} ` +
-        "has run. Declare it earlier, or remove the import cycle";
-      found.push({ file: use.originalSource, line: use.originalLine + 1, text });
-    }
+    if (!declared || runsAt >= declared.start || node.parent.id === node) return;
+    const use = originOf(node);
+    const { originalSource, originalLine, originalColumn } = originOf(declared);
+    const source = map.sourcesContent[map.sources.indexOf(originalSource)] ?? "";
+    const line = source.split("\n")[originalLine] ?? "";
+    if (!/\b(const|let|class)\s+$/.test(line.slice(0, originalColumn))) return;
+    const text =
+      `a variable is used before its declaration at ${originalSource}:${originalLine + 1} ` +
+      "has run. Declare it earlier, or remove the import cycle";
+    found.push({ file: use.originalSource, line: use.originalLine + 1, text });
+  };
+  const functions = topLevelFunctions(program);
+  for (const it of program.body) walkCertain(it, functions, (node) => check(node, it.end));
+  walk(program, (node) => {
+    check(node, node.start);
     // Functions and instance fields run later.
     return !isFunction(node) && (node.type !== "PropertyDefinition" || node.static);
   });

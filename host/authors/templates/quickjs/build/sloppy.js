@@ -138,8 +138,31 @@ function overwritesParameter(declaration, fn) {
   return isParameter && usesOfParameter(fn, name).some(isAffected);
 }
 
-/** @type {(fn: Node) => Finding[]} */
-function findingsIn(fn) {
+/**
+ * Returns the names that `program` declares once, and otherwise uses only in calls such as `f()`.
+ * @type {(program: Node) => Set<string>}
+ */
+function onlyCalled(program) {
+  const called = new Set();
+  const others = new Map();
+  walk(program, (node) => {
+    if (node.type !== "Identifier") return;
+    if (node.parent.type === "CallExpression" && node.parent.callee === node) called.add(node.name);
+    else others.set(node.name, (others.get(node.name) ?? 0) + 1);
+  });
+  return new Set([...called].filter((name) => others.get(name) === 1));
+}
+
+/**
+ * Returns whether the expression `this` is only forwarded, has a fallback, or tests for `new`.
+ * @type {(node: Node) => boolean}
+ */
+const suitsBothModes = ({ parent }) =>
+  /^(\|\||\?\?|instanceof)$/.test(parent.operator) ||
+  /^(apply|call|bind)$/.test(parent.callee?.property?.name);
+
+/** @type {(fn: Node, called: Set<string>) => Finding[]} */
+function findingsIn(fn, called) {
   /** @type {Finding[]} */
   const findings = [];
   /** @type {Node[]} */
@@ -147,6 +170,9 @@ function findingsIn(fn) {
   const call = fn.parent.callee === fn && fn.parent.type === "CallExpression" && fn.parent;
   // `(function () { return this; })() || fallback` is written for both modes.
   const hasGlobalThis = call && call.parent.type !== "LogicalExpression";
+  const declaration = fn.type === "FunctionDeclaration" ? fn : fn.parent.init === fn && fn.parent;
+  const isCalledByName = declaration && (declaration === fn || !fn.id);
+  const hasNoReceiver = isCalledByName && called.has(declaration.id?.name);
   const isArrow = fn.type === "ArrowFunctionExpression";
   walk(fn.body, (node) => {
     const { type, parent } = node;
@@ -154,7 +180,8 @@ function findingsIn(fn) {
       findings.push([node, `the function "${node.id.name}" overwrites a parameter`, "Rename it"]);
     }
     if (!isArrow && type === "Identifier" && node.name === "arguments") references.push(node);
-    if (!isArrow && type === "ThisExpression" && hasGlobalThis && parent.object !== node) {
+    const isThis = !isArrow && type === "ThisExpression" && parent.object !== node;
+    if (isThis && (hasGlobalThis || (hasNoReceiver && !suitsBothModes(node)))) {
       findings.push([node, '"this" is undefined and not the global object', "Use globalThis"]);
     }
     return type !== "ClassBody" && (!isFunction(node) || type === "ArrowFunctionExpression");
@@ -178,6 +205,7 @@ export function sloppyConstructs(source) {
   if (isStrict(program.body)) return [];
   // The analysis of a function needs the `parent` of every node in it.
   walk(program, () => true);
+  const called = onlyCalled(program);
   /** @type {Finding[]} */
   const findings = [];
   walk(program, (node) => {
@@ -186,7 +214,7 @@ export function sloppyConstructs(source) {
     }
     if (!isFunction(node)) return node.type !== "ClassBody";
     if (isStrict(node.body.body)) return false;
-    findings.push(...findingsIn(node));
+    findings.push(...findingsIn(node, called));
     return true;
   });
   return findings.map(([{ start }, problem, fix]) => ({
