@@ -7,3 +7,4 @@ export function wait(
   rejected: (reason: any) => void,
 ): void;
 export function begin(promise: unknown, place: string | undefined, start: () => void): void;
+export function watch<T>(result: T, place: string): T;

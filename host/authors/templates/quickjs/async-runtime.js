@@ -4,6 +4,7 @@
 import { Promise, begin, wait } from "./promise.js";
 
 export { Delegation, Loop, Yield, generate } from "./async-iteration.js";
+export { watch } from "./promise.js";
 
 /**
  * Calls an async function. Only a function of the project's own files has a `place`.

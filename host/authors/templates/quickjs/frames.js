@@ -15,7 +15,8 @@ export class Frame {
   isRelay = true;
   isSettled = false;
   // These are rarely set, and have no initial value because each field costs fuel:
-  // - `place`, the file and line of an async function in the project's own files;
+  // - `place`, the file and line of an async function or `then` call in the project's own files;
+  // - `isCallback`, if that place is a `then` call;
   // - `continuesIn`, the unit into which a commit or backout has carried the frame;
   // - `isCombinator`, for `Promise.race` and the like;
   // - `droppable`, the number of its abort listeners and of its timers that have not fired.
@@ -40,7 +41,7 @@ export class Frame {
   }
 }
 
-/** The async functions of the project's own files that began in this unit and have not ended. */
+/** The project's own async functions and `then` calls that began in this unit and are pending. */
 export const suspended = new Set();
 
 /**
@@ -72,6 +73,9 @@ export function carryInto(number) {
   for (const frame of chain) frame.continuesIn = number;
 }
 
+/** Returns whether `frame` is a combinator, or the callback that one has added to an operand. */
+const isCombining = (frame) => frame.isCombinator || frame.parent?.isCombinator;
+
 /** Throws if a function would lose its remaining work in the commit before unit `next`. */
 export function requireAwaited(next) {
   if (suspended.size === 0) return;
@@ -79,6 +83,8 @@ export function requireAwaited(next) {
     if (frame.continuesIn === next) continue;
     const above = reachable(frame, (it) => it.waiters);
     if (above.some((it) => it.isCombinator && it.isSettled)) continue;
+    // The code that waits for a callback is checked in its place.
+    if (frame.isCallback && !above.slice(1).every(isCombining)) continue;
     const below = reachable(frame, (it) => it.sources);
     if (below.some((it) => it.isRelay && it.droppable > 0)) continue;
     const problem =

@@ -48,7 +48,8 @@ export function runAs(value, frame, task) {
 
 /** Returns the error for a callback of `frame` that tries to act in a later unit of work. */
 function blameCallback(frame) {
-  const culprit = frame?.place ? `the async function at ${frame.place}` : "a callback or listener";
+  const isFunction = frame?.place && !frame.isCallback;
+  const culprit = isFunction ? `the async function at ${frame.place}` : "a callback or listener";
   return new Error(
     `${culprit} outlived its unit of work and tried to act in a later one; ` +
       "await its work or remove the listener before the unit ends",

@@ -17,6 +17,23 @@ export let wait;
 /** Returns the frame of a new promise, for the function or callback that will settle it. */
 let claimFrame;
 
+/** Returns the frame of a pending promise, or null for any other value. */
+let pendingFrame;
+
+/**
+ * Lets the commit check that something waits for `result`, the result of a `then` call at `place`.
+ * It adds no reaction, so the order of callbacks and unhandled rejections do not change.
+ */
+export function watch(result, place) {
+  const frame = pendingFrame(result);
+  if (frame && !frame.place && unit.number > 0 && !leftover) {
+    frame.place = place;
+    frame.isCallback = true;
+    suspended.add(frame);
+  }
+  return result;
+}
+
 /** Runs `start`, the first step of the async function at `place` that will settle `promise`. */
 export function begin(promise, place, start) {
   const frame = claimFrame(promise);
@@ -43,6 +60,8 @@ export class Promise {
       frame.isRelay = false;
       return frame;
     };
+    pendingFrame = (it) =>
+      Object(it) === it && #state in it && it.#state === "pending" ? it.#frame : null;
     wait = (value, fulfilled, rejected) => {
       let promise;
       try {

@@ -152,7 +152,9 @@ class Rewriter {
         return this.#operator(node, scope, /return/, "return yield (", ")");
       case "CallExpression":
         this.#resetDisposal(node);
-        break;
+        return this.#call(node, parent, scope);
+      case "ChainExpression":
+        return this.#call(node, parent, scope);
       case "BinaryExpression":
       case "AssignmentExpression":
         if (!node.operator.startsWith("/") || !this.#code.endsWith("of", node.left.end)) break;
@@ -192,6 +194,21 @@ class Rewriter {
     for (const { chain } of tracked) this.#edit(chain.start, `${RUNTIME}.track(`);
     this.#children(node, parent, scope);
     for (const { chain, place } of tracked) this.#edit(chain.end, `, ${JSON.stringify(place)})`);
+  }
+
+  /**
+   * Makes the runtime watch a `then` call of the project's own files whose result may be stored.
+   * @type {(node: Node, parent: Node, scope: Scope) => void}
+   */
+  #call(node, parent, scope) {
+    // Wrapping a part of an optional chain would change where the chain stops.
+    const isPart = parent.object === node || parent.callee === node;
+    const isChecked = /^(ChainExpression|AwaitExpression|ExpressionStatement)$/.test(parent.type);
+    const isWatched = !isPart && !isChecked && isThenChain(node);
+    const place = isWatched && this.#placeOf?.(node.loc.start.line - 1);
+    if (place) this.#edit(node.start, `${RUNTIME}.watch(`);
+    this.#children(node, parent, scope);
+    if (place) this.#edit(node.end, `, ${JSON.stringify(place)})`);
   }
 
   /**
