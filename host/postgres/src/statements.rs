@@ -19,11 +19,41 @@ use crate::session::Session;
 /// determines the timeout of those queries. A single log entry can be this large.
 const READ_BYTES: usize = 16 * 1024 * 1024;
 
+/// Expands to the SQL condition that the rest of the database confirms the row of `base`, which no
+/// checksum covers.
+///
+/// The snapshot's last log entry and the next one both record its checksum, and one match is
+/// enough. Pruning keeps both. If the log has neither entry, there are two valid cases. A restored
+/// snapshot has number 1 and the checksum of its parts. Otherwise log rows were deleted, and the
+/// lease must show that the log once reached the snapshot.
+macro_rules! base_is_confirmed {
+    () => {
+        "CASE base.id
+            WHEN 0 THEN base.number = 0 AND (base.begun <> 0 OR NOT EXISTS (SELECT FROM base_parts))
+            ELSE base.parts > 0 AND coalesce(
+                (SELECT bool_or(base.checksum =
+                        CASE log.number WHEN base.number THEN log.checksum ELSE log.previous END)
+                    FROM log
+                    WHERE log.number IN (base.number, base.number % 9223372036854775807 + 1)),
+                (base.number = 1 AND base.checksum = base.parts_checksum)
+                    OR base.number BETWEEN 1 AND (SELECT acknowledged FROM lease)
+            ) END"
+    };
+}
+
 /// The query that reads the store's lease, its latest snapshot and the end position of its log.
 ///
 /// The reported end position is never before the snapshot, because the snapshot contains all
 /// changes up to its own position.
-const LOOK: &str = "
+///
+/// A snapshot with a damaged header is reported at position 0. A host with a local copy then
+/// follows the log alone, and can take over and replace the snapshot. This does not apply before
+/// the first owner, when there is no log to follow.
+const LOOK: &str = concat!(
+    "
+    WITH snapshot AS MATERIALIZED (SELECT *, (SELECT epoch FROM lease) = 0 OR ",
+    base_is_confirmed!(),
+    " AS is_trusted FROM base)
     SELECT origin, lease.epoch, beat, nonce, name, url, lease.version, length_ms, acknowledged,
         successor, id, begun, base.number, base.checksum, base.start, parts, bytes, message_bytes,
         parts_checksum, coalesce(last.number, base.number) AS end_number,
@@ -33,13 +63,18 @@ const LOOK: &str = "
         coalesce((SELECT encode(body, 'escape')::bigint FROM documents
             WHERE documents.name = 'loss-accepted'), 0) AS loss_accepted,
         (extract(epoch FROM clock_timestamp()) * 1000)::bigint AS now
-    FROM oncue_store, lease, base
-    LEFT JOIN (SELECT * FROM log ORDER BY number DESC LIMIT 1) last ON last.number >= base.number";
+    FROM oncue_store, lease, (
+        SELECT id, begun, start, parts, bytes, message_bytes, parts_checksum,
+            number * is_trusted::int AS number, checksum * is_trusted::int AS checksum
+        FROM snapshot
+    ) base
+    LEFT JOIN (SELECT * FROM log ORDER BY number DESC LIMIT 1) last ON last.number >= base.number"
+);
 
 const CLAIM: &str = "
     WITH claimed AS (
-        UPDATE lease SET epoch = epoch + 1, beat = beat + 1, nonce = $3, name = $4, url = $5,
-            version = $6, length_ms = $7, successor = NULL
+        UPDATE lease SET epoch = epoch + 1, beat = beat % 9223372036854775807 + 1, nonce = $3,
+            name = $4, url = $5, version = $6, length_ms = $7, successor = NULL
         WHERE epoch = $1 AND beat = $2 RETURNING epoch, carried
     ), noted AS (
         INSERT INTO takeovers (epoch, from_host, to_host, reason)
@@ -59,8 +94,11 @@ const APPEND: &str = "
         (SELECT checksum FROM base WHERE number = $1::bigint - 1)
     ) FOR SHARE RETURNING true";
 
+/// The statement that renews the lease. Here and in [`CLAIM`] the counter wraps around, so that a
+/// damaged value cannot overflow.
 const BEAT: &str = "
-    UPDATE lease SET beat = beat + 1, acknowledged = $2, carried = coalesce($3, carried)
+    UPDATE lease SET beat = beat % 9223372036854775807 + 1, acknowledged = $2,
+        carried = coalesce($3, carried)
     WHERE epoch = $1
         AND (EXISTS (SELECT FROM log WHERE number = $2) OR (SELECT number FROM base) = $2)
     RETURNING true";
@@ -71,43 +109,54 @@ const READ: &str = "
         AND start < $3 + (SELECT start FROM log WHERE number = $1 + 1)
     ORDER BY number";
 
-/// The statement that makes an uploaded snapshot the current one. If the current snapshot's number
-/// is damaged, its checksum still identifies the log entry at which it was taken.
-const PUBLISH: &str = "
+/// The statement that makes an uploaded snapshot the current one. The current snapshot's number is
+/// ignored if its header is damaged, or if its checksum identifies an earlier log entry.
+const PUBLISH: &str = concat!(
+    "
     UPDATE base SET id = $1, begun = 0, number = $2, checksum = $3, start = $4, parts = $5,
         bytes = $6, message_bytes = $7, parts_checksum = $8
-    WHERE begun = $1 AND (number <= $2
+    WHERE begun = $1 AND (number <= $2 OR NOT ",
+    base_is_confirmed!(),
+    "
             OR EXISTS (SELECT FROM log WHERE log.number <= $2 AND log.checksum = base.checksum))
         AND (SELECT count(*) FROM base_parts WHERE id = $1) = $5
         AND (EXISTS (SELECT FROM log WHERE number = $2 AND checksum = $3)
             OR (number < $2 AND EXISTS (SELECT FROM lease WHERE epoch = 0 FOR SHARE)))
-    RETURNING true";
+    RETURNING true"
+);
 
 /// The query that returns a row if snapshot parts or log entries are missing. It reads the current
 /// snapshot's position itself, so that concurrent pruning does not look like a gap.
 ///
-/// It also returns a row if the log contradicts that position. The snapshot's last entry and the
-/// next one both record the checksum, and one match is enough. If the log has neither entry, the
-/// checksum must not belong to another entry.
-const GAP: &str = "
+/// It also returns a row if the snapshot's header is damaged. If the log has neither the snapshot's
+/// last entry nor the next one, the checksum must not belong to another entry.
+const GAP: &str = concat!(
+    "
     SELECT FROM base
     WHERE (SELECT count(*) FROM base_parts WHERE base_parts.id = base.id) < parts
         OR (SELECT count(*) FROM log
             WHERE log.number > greatest($1::bigint, base.number) AND log.number <= $2::bigint
         ) < $2::bigint - greatest($1::bigint, base.number)
-        OR (base.id <> 0 AND coalesce(
-            (SELECT bool_and(base.checksum <>
-                    CASE log.number WHEN base.number THEN log.checksum ELSE log.previous END)
-                FROM log WHERE log.number IN (base.number, base.number + 1)),
-            EXISTS (SELECT FROM log WHERE log.checksum = base.checksum)
-        ))";
+        OR CASE
+            WHEN NOT ",
+    base_is_confirmed!(),
+    " THEN true
+            WHEN base.id = 0 THEN false
+            WHEN EXISTS (SELECT FROM log WHERE number IN (base.number, base.number + 1)) THEN false
+            ELSE EXISTS (SELECT FROM log WHERE log.checksum = base.checksum)
+        END"
+);
 
 /// The statement that deletes obsolete log entries and snapshot parts. Each run deletes at most
-/// 4,096 entries, about 8 MiB of entries, and two snapshot parts.
-const PRUNE: &str = "
+/// 4,096 entries, about 8 MiB of entries, and two snapshot parts. No entry is deleted while the
+/// snapshot's header is damaged.
+const PRUNE: &str = concat!(
+    "
     WITH first AS (SELECT number, start FROM log ORDER BY number LIMIT 1), entries AS (
         DELETE FROM log WHERE (SELECT start FROM first) < $1
-            AND number < (SELECT least(base.number, first.number + 4096) FROM base, first)
+            AND number < (SELECT least(base.number, first.number + 4096) FROM base, first WHERE ",
+    base_is_confirmed!(),
+    ")
             AND start < (SELECT least($1, start + 8388608) FROM first)
         RETURNING true
     ), parts AS (
@@ -115,7 +164,8 @@ const PRUNE: &str = "
             SELECT old.id, part FROM base_parts old, base WHERE old.id NOT IN (base.id, begun)
             LIMIT 2
         ) RETURNING true
-    ) SELECT FROM entries UNION ALL SELECT FROM parts LIMIT 1";
+    ) SELECT FROM entries UNION ALL SELECT FROM parts LIMIT 1"
+);
 
 /// The statement that marks the database as having lost committed data.
 ///

@@ -8,6 +8,7 @@ mod console_forms;
 mod copies;
 mod cycles;
 mod damaged_files;
+mod damaged_headers;
 pub mod database;
 mod forwarding;
 mod full_database;

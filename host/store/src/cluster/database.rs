@@ -94,8 +94,8 @@ pub trait Connection: Send {
     ///
     /// - Another upload was started after this one.
     /// - Some of the snapshot's parts are missing.
-    /// - The snapshot is older than the current one. A snapshot of the same entry may replace the
-    ///   current one, but only if the log has that entry.
+    /// - The snapshot is older than the current one, and the current one's header is intact. A
+    ///   snapshot of the same entry may replace the current one, but only if the log has the entry.
     /// - The log lacks the entry at which the snapshot was taken. This is not checked for a new
     ///   store that no host has owned yet.
     fn publish_base(&mut self, base: &BaseSnapshot) -> io::Result<bool>;
@@ -105,8 +105,8 @@ pub trait Connection: Send {
     /// Returns whether the database lacks a part of the current snapshot, or a log entry with a
     /// number above `after` and up to `last`. Entries that the snapshot replaces are ignored.
     ///
-    /// Also returns `true` if the log contradicts the snapshot's position. This does not read the
-    /// batches, so it does not detect damage to them.
+    /// Also returns `true` if neither the log nor the lease confirms the snapshot's position. This
+    /// does not read the batches, so it does not detect damage to them.
     fn has_gap(&mut self, after: u64, last: u64) -> io::Result<bool>;
 
     /// Deletes a limited amount of obsolete data from the database. Returns `false` if there was
@@ -174,6 +174,7 @@ pub struct State {
     pub end_previous: Option<u32>,
     /// The byte offset of the end of the log. It is approximate if the log is empty.
     pub end_offset: u64,
+    /// The current snapshot. If its header is damaged, its position may be reported as 0.
     pub base: Option<BaseSnapshot>,
     /// Whether a host has started to write a base snapshot (a full copy of the store) and has not
     /// published it yet.

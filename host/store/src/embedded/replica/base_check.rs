@@ -7,17 +7,18 @@ use crate::cluster::{BaseSnapshot, SharedLog};
 
 #[derive(Default)]
 pub(super) struct BaseCheck {
-    /// The id of a base snapshot that was found to be damaged.
-    damaged: Option<u64>,
+    /// The header of a base snapshot that was found to be damaged. A corrected header differs from
+    /// it, and is verified again.
+    damaged: Option<BaseSnapshot>,
 }
 
 impl BaseCheck {
     pub(super) fn reject(&mut self, base: &BaseSnapshot) {
-        self.damaged = Some(base.id);
+        self.damaged = Some(*base);
     }
 
-    /// Fails if the snapshot `base` is damaged, lacks a part, or has a position that the log
-    /// contradicts. Call this before loading the snapshot.
+    /// Fails if the snapshot `base` is damaged, lacks a part, or has a position that the database
+    /// does not confirm. Call this before loading the snapshot.
     ///
     /// No checksum covers the position. A copy that adopted a wrong one would skip commits, or
     /// report that the database has lost them.
@@ -36,10 +37,10 @@ impl BaseCheck {
     /// Fails if the snapshot `base` was found to be damaged. In that case, it also asks the host
     /// that owns the store to write a new snapshot.
     pub(super) fn check(&self, log: &SharedLog, base: &BaseSnapshot) -> io::Result<()> {
-        if self.damaged != Some(base.id) {
+        if self.damaged != Some(*base) {
             return Ok(());
         }
-        let next = base.position.number + 1;
+        let next = base.position.number.saturating_add(1);
         log.member.note(WANTED, Some(next.to_string()));
         Err(io::Error::other(
             "the base snapshot in the database is damaged; wait for the host that owns the store \

@@ -128,7 +128,8 @@ impl BaseSnapshotWriter {
             .saturating_sub(message_bytes(&self.shared));
         let enough = base.bytes.max(self.shared.options.layer_bytes);
         state.end.number > base.position.number
-            && (grown.max(2 * shrunk) >= enough || self.wanted() > Some(base.position.number))
+            && (grown.max(shrunk.saturating_mul(2)) >= enough
+                || self.wanted() > Some(base.position.number))
     }
 
     fn wanted(&self) -> Option<u64> {

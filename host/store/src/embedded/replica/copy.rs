@@ -216,11 +216,12 @@ impl LocalCopy {
         let is_crowded = engine.tables.needs_compaction();
         let is_compacting = self.compaction.is_running(is_crowded)?;
         let base = state.base.unwrap_or_default();
-        let needed = base.bytes + state.end_offset.saturating_sub(base.offset);
+        let grown = state.end_offset.saturating_sub(base.offset);
+        let needed = base.bytes.saturating_add(grown);
         let reclaims = !is_compacting
             && engine.end().number >= base.position.number
             && std::mem::replace(&mut self.compared, base.id) != base.id
-            && engine.disk_used() > 2 * needed + GAIN_MIN;
+            && engine.disk_used() > needed.saturating_mul(2).saturating_add(GAIN_MIN);
         let extent = if reclaims { Extent::All } else { Extent::Old };
         let has_flushed = engine.flush(extent, u64::MAX);
         if !is_compacting && (reclaims || is_crowded || matches!(has_flushed, Ok(true))) {
