@@ -287,9 +287,9 @@ alarms! {
     /// - An earlier scheduled message is stuck.
     /// - The queue was deleted, although a plugin's manifest still declares it.
     ScheduleStopped = "schedule-stopped",
-        "if the queue was deleted, run oncue queue define {name}, or remove the schedule from the \
-         plugin's manifest. If the queue or the host is paused, resume it. If runs are skipped, \
-         finish or remove the earlier run (oncue browse {name})";
+        "if the queue or the host is paused, resume it. If runs are skipped, finish or remove the \
+         earlier run (oncue browse {name}). If the queue was deleted, run oncue queue define \
+         {name}, or remove the schedule from the plugin's manifest";
     /// The host keeps restarting or failing over, which keeps other alarms from being raised.
     RestartLoop = "restart-loop",
         "to find out why the host keeps stopping, read its log and its supervisor's log, and check \

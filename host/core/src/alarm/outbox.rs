@@ -67,6 +67,13 @@ impl Outbox {
         self.waiting.len()
     }
 
+    /// Returns the number of buffered notifications, including those postponed by the rate limit.
+    #[must_use]
+    pub fn undelivered(&self) -> usize {
+        let postponed = self.recent.values().filter(|(_, held)| held.is_some());
+        self.waiting.len() + postponed.count()
+    }
+
     /// Puts alarm notifications back at the front of the buffer after they could not be delivered.
     pub fn put_back(&mut self, notices: Vec<Notice>) {
         for notice in notices.into_iter().rev() {

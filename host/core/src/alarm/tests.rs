@@ -162,6 +162,12 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
 }
 
 #[test]
+fn the_fix_for_a_stopped_schedule_starts_with_the_common_causes() {
+    let stopped = Alarm::ScheduleStopped.cure("orders");
+    assert!(stopped.find("paused").unwrap() < stopped.find("deleted").unwrap());
+}
+
+#[test]
 fn an_old_message_that_nothing_serves_rings_once_and_again_after_it_was_served() {
     let mut case = Case::new(TriggerType::First, ready(0, 1));
     assert_eq!(case.news(LIMIT), [""; 0]);

@@ -168,6 +168,21 @@ impl AlarmQueues {
             }
         }
     }
+
+    /// Logs a warning for each queue that loses buffered notifications when the scheduler stops.
+    pub(super) fn warn_of_undelivered(&self) {
+        for (queue, receiver) in &self.by_name {
+            let count = receiver.outbox.undelivered();
+            if count > 0 {
+                tracing::warn!(
+                    %queue,
+                    count,
+                    "undelivered alarm messages are dropped because the queue manager is stopping; \
+                     after the restart, compare the receiver's open alarms with oncue alarms"
+                );
+            }
+        }
+    }
 }
 
 /// Returns whether putting a notification about `alarm` on the queue `receiver` could trigger that

@@ -72,8 +72,10 @@ pub struct Manager {
 }
 
 impl Drop for Manager {
-    /// Releases the capacity that is reserved for tasks which are still running.
+    /// Releases the capacity that is reserved for tasks which are still running, and logs the
+    /// loss of undelivered alarm messages.
     fn drop(&mut self) {
+        self.cx.alarms.receivers.warn_of_undelivered();
         while let Some((_, running)) = self.cx.tasks.running.pop_first() {
             let ledger = self.machines.ledger_mut(running.place);
             ledger.give_back(running.grant);

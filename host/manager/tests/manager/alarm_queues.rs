@@ -8,6 +8,7 @@ use oncue_store::{CommitError, Store as _};
 use serde_json::Value;
 
 use crate::circuits::outage;
+use crate::logged::logged;
 use crate::rig::Rig;
 use crate::values::{Pairs, retry};
 
@@ -71,6 +72,24 @@ fn alarms_wait_for_room_and_a_receivers_own_are_not_sent() {
     assert_eq!(told(&rig), [RAISED]);
     rig.define("mail", &[("max-depth", "100")]);
     assert_eq!(told(&rig), [RAISED, CLEARED]);
+}
+
+#[test]
+fn stopping_logs_how_many_alarm_messages_are_dropped() {
+    // Of eight messages, six are allowed, one is superseded, and the last is postponed.
+    for (put, rounds, dropped) in [("enabled", 1, 0), ("disabled", 1, 2), ("enabled", 4, 1)] {
+        let lines = logged("undelivered alarm messages", || {
+            let mut rig = watched(Rig::new());
+            rig.define("mail", &[("put", put)]);
+            for _ in 0..rounds {
+                raise_and_clear(&mut rig);
+            }
+            rig.advance(5_000);
+        });
+        assert_eq!(lines.len(), usize::from(dropped > 0), "{lines:?}");
+        let count = format!("count={dropped}");
+        assert!(lines.iter().all(|it| it.contains(&count)), "{lines:?}");
+    }
 }
 
 #[test]
