@@ -32,9 +32,14 @@ for (const [{ prototype }, name] of [
   [Object.getPrototypeOf(Uint8Array), "toLocaleString"],
 ]) {
   const plain = prototype[name];
+  // web/intl/intl.ts replaces the methods of dates and numbers, but not those of arrays.
+  const problem =
+    "join" in prototype
+      ? "of an array takes no locale or options here; call it on each element"
+      : "has no locales or time zones here; use toISOString or toFixed";
   prototype[name] = function (locale, options) {
     if (locale === undefined && options === undefined) return plain.call(this);
-    throw new RangeError(`${name} has no locales or time zones here; use toISOString or toFixed`);
+    throw new RangeError(`${name} ${problem}`);
   };
 }
 
