@@ -169,14 +169,13 @@ impl QueueDefinition {
                 message,
             });
         }
-        if attributes
-            .backout_queue
-            .is_some_and(|queue| queue.is_remote())
-        {
-            faults.push(Fault::new(
-                "backout-queue",
-                "names a queue on another queue manager; use a local queue",
-            ));
+        if let Some(backout) = attributes.backout_queue.filter(QueueName::is_remote) {
+            let message = format!(
+                "is \"{backout}\", but it must be a local queue, named without \"@\"; for the \
+                 queue on this queue manager, write \"{local}\"",
+                local = backout.local()
+            );
+            faults.push(Fault::new("backout-queue", message));
         }
         let has_other_use = queue.is_reserved()
             || attributes.process.is_some()

@@ -411,6 +411,7 @@ fn rules_between_attributes_name_both() {
              for the dead-letter queue",
         ]
     );
+    assert!(faults(r#"{"backout-queue": "a.dl@oncue"}"#)[0].ends_with("write \"a.dl\""));
     let waits = |trigger| {
         faults(&format!(
             r#"{{"trigger":"{trigger}","trigger-max-wait":"5s"}}"#
