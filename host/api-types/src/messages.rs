@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use oncue_core::message::DeadLetter;
+use oncue_core::unit_of_work::PendingPut;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -163,6 +164,10 @@ api_types! {
         /// The message's first failure, if it has since failed again on a backout queue.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub first: Option<Box<FirstFailureJson>> as Option<FirstFailureJson>,
+        /// The delay and idempotency key that a redrive applies, if the message never reached
+        /// `queue`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub pending: Option<Box<PendingPutJson>> as Option<PendingPutJson>,
     }
 
     /// The first failure of a dead letter that has failed again on another queue.
@@ -182,6 +187,25 @@ api_types! {
         /// The id of the last task that failed.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub task: Option<String>,
+        /// The delay and idempotency key that a redrive applies, if the message never reached
+        /// `queue`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub pending: Option<Box<PendingPutJson>> as Option<PendingPutJson>,
+    }
+
+    /// The delay and idempotency key of a put that became a dead letter before it reached its
+    /// queue.
+    pub struct PendingPutJson as PendingPut {
+        /// The earliest time at which the message may be delivered.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub due: Option<u64>,
+        /// The idempotency key of the put.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub idempotency_key: Option<String>,
+        /// A digest of the put, as 64 hexadecimal digits. It distinguishes a duplicate from a
+        /// different message with the same key.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub put_digest: Option<String>,
     }
 
     /// One page of a queue's messages, without their bodies.
@@ -270,6 +294,7 @@ impl From<&DeadLetter> for DeadLetterJson {
             expired: record.expired,
             resent: record.resent,
             first: record.first.as_deref().map(|it| Box::new(it.into())),
+            pending: record.pending.as_deref().map(|it| Box::new(it.into())),
         }
     }
 }
@@ -285,6 +310,19 @@ impl From<&DeadLetter> for FirstFailureJson {
             process: record.process.clone(),
             attempts: record.attempts,
             task: record.task.clone(),
+            pending: record.pending.as_deref().map(|it| Box::new(it.into())),
+        }
+    }
+}
+
+impl From<&PendingPut> for PendingPutJson {
+    fn from(pending: &PendingPut) -> Self {
+        let key = pending.key.as_ref();
+        let digest = key.and_then(|it| it.body_digest);
+        Self {
+            due: pending.due.map(|due| due.0),
+            idempotency_key: key.map(|it| it.key.clone()),
+            put_digest: digest.map(|it| it.map(|byte| format!("{byte:02x}")).concat()),
         }
     }
 }

@@ -70,13 +70,10 @@ impl PageSize {
     }
 }
 
-/// Sanitises a dead-letter record that was imported or received from another queue manager.
+/// Truncates the strings of a dead-letter record from another queue manager to their size limits.
 ///
-/// Truncates the record's strings to their size limits. Also discards the delay and idempotency key
-/// saved from the original put ([`DeadLetter::pending`]), because this queue manager has not
-/// validated them.
+/// The caller must validate [`DeadLetter::pending`].
 pub fn truncate_record(record: &mut DeadLetter) {
-    record.pending = None;
     let keep_start = |text: &mut String, max| {
         text.truncate(text.floor_char_boundary(max));
         text.shrink_to_fit();

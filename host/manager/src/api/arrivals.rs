@@ -8,13 +8,13 @@ use oncue_core::canary::canary;
 use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
-use oncue_core::message_limits::truncate_record;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::queue::checks::RefusedUnit;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{PendingPut, Put};
 use oncue_store::{CommitError, StoreError};
 
+use super::carried_records::{UNVERIFIED, combined, sanitize};
 use super::messages::check_takes;
 use super::overflow::Overflowing;
 use super::salvage::{Salvaged, salvage};
@@ -51,12 +51,6 @@ impl From<ApiError> for Obstacle {
         Self::Lasting(DeadLetterReason::Undeliverable, error.message)
     }
 }
-
-/// The prefix added to a queue manager's name when the name cannot be verified.
-///
-/// For example, a remote sender may report that a dead letter came from `orders@paris`. Unless the
-/// sender is authenticated as `paris`, the source is recorded as `orders@unverified.paris`.
-const UNVERIFIED: &str = "unverified.";
 
 /// Converts a batch of messages from another queue manager into puts on local queues.
 pub(super) struct Arrivals<'a> {
@@ -182,12 +176,13 @@ impl<'a> Arrivals<'a> {
         let delay = carried.delay.filter(|left| *left > 0);
         put.due = delay.map(|left| now.after(left.min(put::MAX_DELAY)));
         if let Some((mut record, age)) = carried.dead_letter.clone() {
+            let sent = Timestamp(record.time.0.saturating_add(age));
             record.time = Timestamp(now.0.saturating_sub(age));
-            truncate_record(&mut record);
             record.queue = self.redrive_target(&record.queue);
+            sanitize(&mut record, id, sent, now);
             if let Some(mut first) = record.first.take() {
-                truncate_record(&mut first);
                 (first.queue, first.first) = (self.redrive_target(&first.queue), None);
+                sanitize(&mut first, id, sent, now);
                 record.inherit(&first);
             }
             put.dead_letter = Some(record);
@@ -487,7 +482,7 @@ impl<'a> Arrivals<'a> {
         let mut record = DeadLetter::of_channel(reason, target, why, self.shared.now());
         record.pending = PendingPut::take_from(put);
         put.dead_letter = Some(match put.dead_letter.take() {
-            Some(earlier) => combined(*earlier, *record),
+            Some(earlier) => combined(*earlier, *record, put.header.id),
             None => record,
         });
         self.dead_letters.push(reason);
@@ -506,35 +501,6 @@ impl<'a> Arrivals<'a> {
         }
         metrics.expired.add(self.expired);
     }
-}
-
-/// Merges the two failure records of a message that arrived as a dead letter (`earlier`) and was
-/// then refused by its destination queue (`refusal`).
-///
-/// The result has the reason and time of `refusal`, and both error messages.
-fn combined(earlier: DeadLetter, refusal: DeadLetter) -> Box<DeadLetter> {
-    // Keep the source queue of `earlier` unless it is marked as unverified. No redrive could reach
-    // such a queue, so use the queue of `refusal` instead.
-    let source = earlier.queue.manager();
-    let is_unverified = source.is_some_and(|it| it.as_str().starts_with(UNVERIFIED));
-    let detail = format!(
-        "{detail}. Before this refusal, the message first failed on queue \"{queue}\": \
-         {first_error}",
-        detail = refusal.detail,
-        queue = earlier.queue,
-        first_error = earlier.detail
-    );
-    let mut record = Box::new(DeadLetter {
-        reason: refusal.reason,
-        detail,
-        time: refusal.time,
-        ..earlier
-    });
-    if is_unverified {
-        record.queue = refusal.queue;
-    }
-    truncate_record(&mut record);
-    record
 }
 
 fn group_of(put: &Put) -> Option<Group<'_>> {

@@ -417,17 +417,17 @@ impl<'a> BulkUnit<'a> {
             };
             put.dead_letter = record.take();
             route.address(&mut put);
-            // The record may name the queue as `QUEUE@HOME`, and that route does not forward keys.
-            if is_remote
-                && route.attributes.home.is_none()
-                && shared.home_elsewhere(&to.local()).is_some()
-            {
-                put.key = pending_key(message).cloned();
-                envelope::enclose_key(&mut put);
+            if is_remote {
+                // A route to `QUEUE@MANAGER` forwards no key, but a redrive must. The key may have
+                // been meant for the queue's home, wherever that is now.
+                if route.attributes.home.is_none() {
+                    put.key = pending_key(message).cloned();
+                    envelope::enclose_key(&mut put);
+                }
+                put.key = None;
+                self.keys.record(shared, to, message, Some(&mut put))?;
             }
             redriven.add(&put.queue, &put.header, shared.now());
-            // The envelope carries the key, because only the queue's home stores it.
-            put.key.take_if(|_| is_remote);
             self.put_bytes += put.header.size;
             self.puts.push(put);
             *disposition = Disposition::Remove;

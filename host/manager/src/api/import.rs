@@ -19,7 +19,7 @@ use super::resend::resend_target;
 use crate::contract::error::ApiError;
 use crate::contract::original_put::{FIRST_ID, FirstId, IMPORTED_FROM};
 use crate::contract::port::{PutOptions, PutRequest};
-use crate::contract::put::IMPORT_KEY_PREFIX;
+use crate::contract::put::{IMPORT_KEY_PREFIX, MAX_DELAY};
 use crate::contract::status::VisibleQueues;
 use crate::queues::QueueState;
 use crate::queues::databases::identity::has_record_of;
@@ -146,6 +146,7 @@ impl DeadLetters<'_> {
         check_retention(queue, letter)?;
         check_not_retry_queue(queue)?;
         check_expiry_mark(&queue.name, letter)?;
+        check_pending(&queue.name, letter, self.shared.wall())?;
         check_resent_mark(&queue.name, letter)
     }
 
@@ -348,6 +349,9 @@ impl DeadLetters<'_> {
         let is_from_here = letter.id.origin == header.id.origin;
         let localize = |record: &mut DeadLetter| {
             record.time = past(record.time);
+            if let Some(due) = record.pending.as_mut().and_then(|it| it.due.as_mut()) {
+                *due = skew.to_steady(*due).min(now.after(MAX_DELAY));
+            }
             // A task id from another host would refer to an unrelated task here. It is kept only
             // because a redrive recognizes a doubtful database transaction by its task.
             if !is_from_here && record.reason != DeadLetterReason::InDoubt {
@@ -407,6 +411,29 @@ fn check_expiry_mark(queue: &QueueName, letter: &ExportedLetter) -> Result<(), A
         "dead letter {id} cannot be imported to queue \"{queue}\". The message has expired, and \
          only the dead-letter queue accepts expired messages. Import the message to \
          \"{dead_letter_queue}\" instead",
+        id = letter.id,
+        dead_letter_queue = QueueName::dead_letter()
+    );
+    Err(ApiError::new(Code::InvalidParameter, text))
+}
+
+/// Rejects the import of a dead letter to its source queue if it has an idempotency key or is not
+/// due yet. Only a redrive applies those.
+fn check_pending(
+    queue: &QueueName,
+    letter: &ExportedLetter,
+    wall: Timestamp,
+) -> Result<(), ApiError> {
+    let record = &letter.record;
+    let has_key = record.pending.as_ref().is_some_and(|it| it.key.is_some());
+    let needs_redrive = has_key || record.due_after(wall).is_some();
+    if !needs_redrive || *queue != record.queue || queue.is_dead_letter() {
+        return Ok(());
+    }
+    let text = format!(
+        "dead letter {id} has a delay or an idempotency key, so importing it to its original queue \
+         \"{queue}\" could deliver it early or twice. Import it to \"{dead_letter_queue}\", then \
+         redrive it",
         id = letter.id,
         dead_letter_queue = QueueName::dead_letter()
     );

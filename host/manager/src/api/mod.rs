@@ -7,6 +7,7 @@
 mod arrivals;
 mod backups;
 mod bulk;
+mod carried_records;
 mod channels;
 mod consumers;
 mod copies;

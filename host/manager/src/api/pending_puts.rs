@@ -1,9 +1,12 @@
 //! Applies the delay and idempotency key of a dead letter that never reached its queue, when that
 //! dead letter is redriven. A duplicate is deliberately left for the operator to discard.
+//!
+//! The queue manager that stores the queue always checks the key. A redrive to another queue
+//! manager therefore sends the key with the message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_core::message::{DeadLetter, Message};
+use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Adopted, IdempotencyKey, Put, UsedKey};
 use oncue_store::StoreError;
@@ -17,21 +20,45 @@ pub(super) fn pending_key(message: &Message) -> Option<&IdempotencyKey> {
     message.dead_letter.as_ref()?.pending.as_ref()?.key.as_ref()
 }
 
-/// Returns a dead letter's idempotency key, set to expire one `idempotency_window` from now.
-/// Returns `None` if the message has no key, or if `queue` has deduplication turned off.
+/// Returns the local queue that stores a dead letter's idempotency key in a redrive to `to`, and
+/// the key, set to expire one `idempotency_window` from now.
+///
+/// Returns `None` if the message has no key, if only another queue manager checks the key, or if
+/// the local queue has deduplication turned off.
 fn renewed_key(
     shared: &ManagerState,
-    queue: &QueueName,
+    to: &QueueName,
     message: &Message,
-) -> Option<IdempotencyKey> {
-    let mut key = pending_key(message)?.clone();
+) -> Option<(QueueName, IdempotencyKey)> {
+    let (mut queue, mut key) = (to.clone(), pending_key(message)?.clone());
+    if let Ok(route) = shared.route(to)
+        && route.remote().is_some()
+    {
+        // Only the transmission queue knows the keys of other puts to `QUEUE@MANAGER`. A message
+        // that has already been on that queue would match its own key there.
+        let was_never_queued = message.dead_letter.as_ref()?.reason == DeadLetterReason::HopLimit;
+        if !was_never_queued || route.attributes.home.is_some() {
+            return None;
+        }
+        (queue, key) = (route.queue.name.clone(), route.scoped(key));
+    }
     let window = shared
-        .queue_state(queue)?
+        .queue_state(&queue)?
         .attributes
         .load()
         .idempotency_window;
     key.until = shared.now().after(window);
-    (window > 0).then_some(key)
+    (window > 0).then_some((queue, key))
+}
+
+/// Returns the record that a dead letter keeps after a redrive, ready to be stored. `browsed` is
+/// its current record, with wall-clock times.
+pub(super) fn kept_record(shared: &ManagerState, browsed: &DeadLetter) -> Option<Box<DeadLetter>> {
+    let mut record = browsed.after_redrive(shared.now())?;
+    if let Some(due) = record.pending.as_mut().and_then(|it| it.due.as_mut()) {
+        *due = shared.time.skew().to_steady(*due);
+    }
+    Some(record)
 }
 
 /// The state that a redrive needs for puts that were diverted to the dead-letter queue instead of
@@ -54,7 +81,7 @@ pub(super) struct PendingChecks {
 impl PendingChecks {
     /// Checks that a dead letter may be redriven now, or returns the reason to skip it.
     ///
-    /// Call this for each dead letter in order, oldest first.
+    /// Call this for each dead letter in order, oldest first. `record` has wall-clock times.
     pub(super) fn admit(
         &mut self,
         shared: &ManagerState,
@@ -69,15 +96,18 @@ impl PendingChecks {
         }
         let queue = shared.localized(&record.queue);
         let route = shared.route(&queue).ok();
-        if route.as_ref().is_some_and(|it| it.remote().is_some()) {
-            return Ok(());
-        }
+        let is_local = route.as_ref().is_none_or(|it| it.remote().is_none());
         let group = message.header.group.clone().map(|it| (queue.clone(), it));
         // A delay needs a new id, but the id orders a group and identifies a restored message.
         let keeps_id = group.is_some() || shared.is_restored(message) || route.is_none();
-        let must_wait = (keeps_id && record.due_after(shared.now()).is_some())
+        let must_wait = (is_local && keeps_id && record.due_after(shared.wall()).is_some())
             || group.as_ref().is_some_and(|it| self.waiting.contains(it));
-        if !must_wait && let Ok(is_duplicate) = self.check_key(shared, &queue, message) {
+        // While the queue moves, its keys may already have been copied to the other queue manager.
+        let is_moving = pending_key(message).is_some() && shared.check_no_move(&queue).is_err();
+        if !must_wait
+            && !is_moving
+            && let Ok(is_duplicate) = self.check_key(shared, &queue, message)
+        {
             return match is_duplicate {
                 true => Err(SkipReason::Duplicate),
                 false => Ok(()),
@@ -100,11 +130,12 @@ impl PendingChecks {
         queue: &QueueName,
         message: &Message,
     ) -> Result<bool, StoreError> {
-        let Some(key) = renewed_key(shared, queue, message) else {
+        let Some((queue, key)) = renewed_key(shared, queue, message) else {
             return Ok(false);
         };
-        let stored = shared.store.key(queue, &key.key, message.header.put_time)?;
-        let name = (queue.clone(), key.key.clone());
+        let put_time = message.header.put_time;
+        let stored = shared.store.key(&queue, &key.key, put_time)?;
+        let name = (queue, key.key.clone());
         let earlier = [
             stored.map(|it| it.body_digest),
             self.digests.get(&name).copied(),
@@ -141,13 +172,13 @@ impl RedrivenKeys {
         message: &Message,
         replacement: Option<&mut Put>,
     ) -> Result<(), StoreError> {
-        let Some(key) = renewed_key(shared, queue, message) else {
+        let Some((queue, key)) = renewed_key(shared, queue, message) else {
             return Ok(());
         };
         let header = replacement
             .as_ref()
             .map_or(&message.header, |it| &it.header);
-        let stored = shared.store.key(queue, &key.key, header.put_time)?;
+        let stored = shared.store.key(&queue, &key.key, header.put_time)?;
         let is_taken =
             stored.is_some_and(|it| key.conflicts_with(it.body_digest, header.persistent));
         if is_taken || !self.seen.insert((queue.clone(), key.key.clone())) {
@@ -158,7 +189,7 @@ impl RedrivenKeys {
         } else if message.header.persistent {
             // An adopted key is durable. If it outlived its message, a retry would be dropped.
             let (adopted, id) = (self.adopted.get_or_insert_default(), message.header.id);
-            adopted.keys.push((queue.clone(), UsedKey { key, id }));
+            adopted.keys.push((queue, UsedKey { key, id }));
         }
         Ok(())
     }

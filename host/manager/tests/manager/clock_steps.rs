@@ -9,7 +9,7 @@ use oncue_manager::{Clock, ManagerConfig};
 
 use crate::rig::Rig;
 use crate::trigger_types::outside_get;
-use crate::values::{name, retry};
+use crate::values::{Pairs, name, request, retry};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -183,6 +183,32 @@ fn retries_back_off_and_task_records_outlast_a_step() {
         assert_eq!(rig.run_all(), ["retried"]);
         assert_eq!(rig.records().len(), 3);
     }
+}
+
+#[test]
+fn a_get_shows_the_due_time_of_a_dead_letter_by_the_wall_clock() {
+    let mut rig = at_midnight();
+    let queues: &[(&str, Pairs<'_>)] = &[("in", &[("hop-limit", "1")])];
+    rig.plugin("p", &[("grants.put", "in")], queues);
+    rig.put("in", "first");
+    let task = rig.next_task();
+    rig.run_session(&task, |task, body| {
+        let options = PutOptions {
+            delay: (body == "second").then_some(HOUR),
+            ..PutOptions::default()
+        };
+        task.put(request("in", "second", options)).unwrap();
+        CallEnd::Ok
+    });
+    step(&mut rig, ahead(HOUR));
+    let get = GetRequest {
+        wait: 0,
+        ..outside_get("oncue.dead-letter")
+    };
+    let handle = rig.handle.clone();
+    let letter = rig.ask(handle.leases().get(get)).unwrap().remove(0).message;
+    let pending = letter.dead_letter.unwrap().pending.unwrap();
+    assert_eq!(pending.due, Some(letter.header.put_time.after(HOUR)));
 }
 
 #[test]

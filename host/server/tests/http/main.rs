@@ -41,6 +41,7 @@ mod messages;
 mod origins;
 mod pages;
 mod parity;
+mod pending_imports;
 mod pressure;
 mod property_headers;
 mod repairs;

@@ -8,7 +8,7 @@ use oncue_core::unit_of_work::Disposition;
 
 use super::{DeadLetterFilter, DeadLettersDone, SkipReason};
 use crate::api::handle::DeadLetters;
-use crate::api::pending_puts::PendingChecks;
+use crate::api::pending_puts::{PendingChecks, kept_record};
 use crate::contract::error::ApiError;
 use crate::queues::declared::RedriveRoom;
 
@@ -86,7 +86,7 @@ impl DeadLetters<'_> {
             origins.insert(record.queue.clone());
             Some(Disposition::Move {
                 to: self.shared.localized(&record.queue),
-                record: record.after_redrive(self.shared.now()),
+                record: kept_record(self.shared, record),
                 attempts: Attempts::default(),
             })
         });

@@ -144,8 +144,8 @@ impl SkipReason {
                  repeat the redrive later"
             }
             Self::KeyUnreadable => {
-                "the check for a duplicate failed, because the message's idempotency key could not \
-                 be read from the store; see \"oncue alarms\""
+                "the message's idempotency key could not be checked. If the original queue is \
+                 moving, repeat the redrive after the move. Otherwise, see \"oncue alarms\""
             }
             Self::Hidden => {
                 "the reason is hidden, because your token has no right on the message's original \

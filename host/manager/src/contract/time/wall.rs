@@ -53,9 +53,21 @@ impl ToWall for Message {
     }
 }
 
+/// Converts the timestamps of a message that is returned to a client, including the due times in
+/// its dead-letter record. A task's message keeps those, because its record can be stored again.
+fn shift_for_client(message: &mut Message, skew: Skew) {
+    message.shift(skew);
+    if let Some(record) = message.dead_letter.as_deref_mut() {
+        let first = record.first.as_mut().and_then(|it| it.pending.as_mut());
+        for pending in record.pending.iter_mut().chain(first) {
+            pending.due.shift(skew);
+        }
+    }
+}
+
 impl ToWall for Browsed {
     fn shift(&mut self, skew: Skew) {
-        self.message.shift(skew);
+        shift_for_client(&mut self.message, skew);
         if let MessageState::Leased(until) | MessageState::Waiting(_, until) = &mut self.state {
             until.shift(skew);
         }
@@ -71,7 +83,7 @@ impl ToWall for Page {
 impl ToWall for Leased {
     fn shift(&mut self, skew: Skew) {
         self.until.shift(skew);
-        self.message.shift(skew);
+        shift_for_client(&mut self.message, skew);
     }
 }
 

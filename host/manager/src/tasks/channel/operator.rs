@@ -5,13 +5,15 @@ use oncue_core::channel::{Progress, Stop, StopCause, envelope};
 use oncue_core::code::Code;
 use oncue_core::message::{DeadLetterReason, Message};
 use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::{Disposition, IdempotencyKey, PendingPut, Unit};
+use oncue_core::unit_of_work::{Disposition, PendingPut, Unit};
 
 use super::Sender;
 use super::doubtful::Candidate;
 use crate::contract::channel::{BATCH_BYTES, ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
+use crate::contract::idempotency::key_for;
 use crate::contract::original_put::FirstId;
+use crate::contract::port::{PutOptions, PutRequest};
 
 impl Sender<'_> {
     /// Performs an operator's action on the channel, and returns the number of messages moved to
@@ -194,12 +196,19 @@ impl Sender<'_> {
             {
                 record.queue = opened.to;
                 put.due = opened.due;
-                // The queue's home computes the digest and the window when it stores the key.
-                put.key = opened.key.map(|key| IdempotencyKey {
-                    key,
-                    body_digest: None,
-                    until: record.time,
-                });
+                // The envelope has no digest. Without one, any message with this key would count as
+                // a duplicate. A redrive sets the key's window.
+                let request = PutRequest {
+                    queue: record.queue.clone(),
+                    body: put.body.clone(),
+                    options: PutOptions {
+                        idempotency_key: opened.key,
+                        content_type: put.header.content_type.clone(),
+                        amqp: put.header.amqp.clone(),
+                        ..PutOptions::default()
+                    },
+                };
+                put.key = key_for(&request, 0, record.time);
                 record.pending = PendingPut::take_from(&mut put);
             } else {
                 FirstId::carry_over(&message.header, &mut put.header);

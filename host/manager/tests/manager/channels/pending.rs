@@ -1,14 +1,21 @@
-//! A put that becomes a dead letter at its sender keeps its delay and idempotency key.
+//! A put that becomes a dead letter before it reaches its queue keeps its delay and key.
 
+use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::outcome::CallEnd;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{IdempotencyKey, PendingPut};
 use oncue_manager::contract::channel::ResetChoice::SetAside;
+use oncue_manager::contract::idempotency::body_digest;
+use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::status::VisibleQueues;
+use oncue_manager::contract::transfer::Transfer;
 use oncue_store::MessageState;
 
 use super::groups::{arrived, in_group};
 use super::{DEAD, pair};
 use crate::rig::Rig;
-use crate::values::request;
+use crate::values::{name, request};
 
 const HOUR: u64 = 3_600_000;
 
@@ -48,10 +55,14 @@ fn a_message_that_was_set_aside_keeps_its_idempotency_key() {
         idempotency_key: Some("k".to_owned()),
         ..PutOptions::default()
     };
+    let digest = body_digest(&request("orders", "keyed", options.clone()));
     paris.rig.put_with("orders", "keyed", options);
     berlin.receive(paris.cut());
     paris.stop();
     assert_eq!(paris.reset(SetAside), 1);
+    let letter = paris.rig.browse(DEAD).remove(0).message;
+    let pending = letter.dead_letter.unwrap().pending.unwrap();
+    assert_eq!(pending.key.unwrap().body_digest, Some(digest));
     paris.send_to(&mut berlin);
     assert_eq!(paris.redrive(), 1);
     paris.send_to(&mut berlin);
@@ -84,4 +95,39 @@ fn a_put_past_the_hop_limit_keeps_its_delay_and_idempotency_key() {
     let pending = letter.dead_letter.unwrap().pending.unwrap();
     assert_eq!(pending.due, Some(letter.header.put_time.after(HOUR)));
     assert_eq!(pending.key.unwrap().key, "k");
+}
+
+#[test]
+fn a_received_dead_letter_keeps_its_delay_and_a_permitted_key() {
+    for (target, holder, origin, key, is_kept) in [
+        ("failed", "failed", "orders@berlin", "k", true),
+        ("unknown", DEAD, "orders@berlin", "k", true),
+        ("failed", "failed", "pay@berlin", "k", false),
+        ("unknown", DEAD, "pay@berlin", "k", false),
+        ("failed", "failed", "orders@berlin", "oncue-import:", false),
+    ] {
+        let (mut paris, mut berlin) = pair();
+        berlin.rig.define("failed", &[]);
+        berlin.rights.queues = VisibleQueues::by(|it| it.as_str() != "pay");
+        paris.order("first", &mut berlin);
+        paris.rig.put(&format!("{target}@berlin"), "m");
+        let mut transfer: Transfer = decode(&paris.cut()).unwrap();
+        let reason = DeadLetterReason::HopLimit;
+        let mut record = DeadLetter::of_channel(reason, name(origin), String::new(), Timestamp(0));
+        record.pending = Some(Box::new(PendingPut {
+            due: Some(Timestamp(HOUR)),
+            key: Some(IdempotencyKey {
+                key: key.to_owned(),
+                body_digest: None,
+                until: Timestamp(0),
+            }),
+        }));
+        transfer.batch.as_mut().unwrap().messages[0].dead_letter = Some((record, 0));
+        berlin.receive(encode(&transfer).unwrap());
+        let letter = berlin.rig.browse(holder).remove(0).message;
+        let record = letter.dead_letter.unwrap();
+        assert_eq!(record.detail.contains("key was removed"), !is_kept);
+        assert_eq!(record.due_after(record.time), Some(record.time.after(HOUR)));
+        assert_eq!(record.pending.unwrap().key.is_some(), is_kept);
+    }
 }

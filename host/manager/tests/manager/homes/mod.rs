@@ -3,6 +3,7 @@
 mod away;
 mod moves;
 mod outages;
+mod pending_keys;
 mod redrives;
 mod requests;
 mod safeguards;

@@ -1,0 +1,99 @@
+//! Validates the record of a dead letter that arrives from another queue manager. The caller
+//! decides which source queue the sender may claim.
+
+use oncue_core::message::{DeadLetter, MessageId};
+use oncue_core::message_limits::truncate_record;
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::PendingPut;
+
+use crate::contract::put::{COPY_KEY_PREFIX, MAX_DELAY, MAX_TEXT, is_valid_key};
+
+/// The prefix added to a queue manager's name when the name cannot be verified.
+///
+/// For example, a remote sender may report that a dead letter came from `orders@paris`. Unless the
+/// sender is authenticated as `paris`, the source is recorded as `orders@unverified.paris`.
+pub(super) const UNVERIFIED: &str = "unverified.";
+
+fn is_unverified(queue: &QueueName) -> bool {
+    let manager = queue.manager();
+    manager.is_some_and(|it| it.as_str().starts_with(UNVERIFIED))
+}
+
+/// Bounds the record of the received message `id`, and converts its due time to the local clock.
+/// Removes its idempotency key, with a warning, unless the sender could use that key itself.
+///
+/// `record.queue` must already be the local redrive target. `sent` is the time of the transfer on
+/// the sender's clock, and `now` is that time on the local clock.
+pub(super) fn sanitize(record: &mut DeadLetter, id: MessageId, sent: Timestamp, now: Timestamp) {
+    if let Some(mut pending) = record.pending.take() {
+        let left = pending.due.map(|due| due.since(sent).min(MAX_DELAY));
+        pending.due = left.filter(|left| *left > 0).map(|left| now.after(left));
+        // A planted key would make the queue drop another producer's put as a duplicate.
+        let is_untrusted = is_unverified(&record.queue);
+        let refused = pending
+            .key
+            .take_if(|it| is_untrusted || !is_transferable(&it.key));
+        if refused.is_some() {
+            report_lost_key(record, id, "the sending queue manager may not use it");
+        }
+        record.pending = (pending.due.is_some() || pending.key.is_some()).then_some(pending);
+    }
+    truncate_record(record);
+}
+
+/// Returns whether a channel accepts `key` on an ordinary message.
+fn is_transferable(key: &str) -> bool {
+    is_valid_key(key) || (key.starts_with(COPY_KEY_PREFIX) && key.len() <= MAX_TEXT)
+}
+
+/// Logs that message `id` lost its idempotency key. The warning also goes at the start of the
+/// record's error message, where truncation cannot remove it.
+fn report_lost_key(record: &mut DeadLetter, id: MessageId, cause: &str) {
+    let warning = format!(
+        "the message's idempotency key was removed, because {cause}. Check for a duplicate before \
+         you redrive or resend the message"
+    );
+    tracing::warn!(queue = %record.queue, message_id = %id, "{warning}");
+    record.detail = format!("{warning}. Its error: {detail}", detail = record.detail);
+}
+
+/// Merges the two failure records of message `id`, which arrived as a dead letter (`earlier`) and
+/// was then refused by its destination queue (`refusal`).
+///
+/// The result has the reason and time of `refusal`, both error messages, the later due time, and
+/// the idempotency key for the queue that a redrive would reach.
+pub(super) fn combined(earlier: DeadLetter, refusal: DeadLetter, id: MessageId) -> Box<DeadLetter> {
+    let detail = format!(
+        "{detail}. Before this refusal, the message first failed on queue \"{queue}\": \
+         {first_error}",
+        detail = refusal.detail,
+        queue = earlier.queue,
+        first_error = earlier.detail
+    );
+    let mut record = Box::new(DeadLetter {
+        reason: refusal.reason,
+        detail,
+        time: refusal.time,
+        ..earlier
+    });
+    // No redrive could reach an unverified queue. Such a record has no key left.
+    if is_unverified(&record.queue) {
+        record.queue = refusal.queue.clone();
+    }
+    if let Some(refused) = refusal.pending {
+        let PendingPut { mut due, mut key } = *refused;
+        if key.take_if(|_| record.queue != refusal.queue).is_some() {
+            let cause = "it applies only to the queue that refused the message";
+            report_lost_key(&mut record, id, cause);
+        }
+        if let Some(own) = record.pending.take() {
+            due = due.max(own.due);
+            key = key.or(own.key);
+        }
+        record.pending =
+            (due.is_some() || key.is_some()).then(|| Box::new(PendingPut { due, key }));
+    }
+    truncate_record(&mut record);
+    record
+}

@@ -1,0 +1,68 @@
+//! A redrive applies a dead letter's idempotency key, wherever its queue is stored.
+
+use oncue_core::outcome::CallEnd;
+use oncue_manager::api::{DeadLetterFilter, DeadLettersDone};
+use oncue_manager::contract::port::PutOptions;
+
+use super::{A, B, Net, keyed, to};
+use crate::channels::DEAD;
+use crate::values::{name, request};
+
+/// Returns managers of which B has a dead letter for `q@a`, with the body `m` and the key `k`.
+fn with_dead_letter() -> Net {
+    let mut net = Net::new();
+    net.define("q", &[("home", "a"), ("hop-limit", "1")]);
+    let rig = &mut net.at[B];
+    rig.plugin("p", &[("grants.put", "*")], &[("in", &[])]);
+    rig.put("in", "first");
+    let task = rig.next_task();
+    rig.run_session(&task, |task, body| {
+        let put = match body == "first" {
+            true => request("in", "second", PutOptions::default()),
+            false => request("q", "m", keyed("k")),
+        };
+        task.put(put).unwrap();
+        CallEnd::Ok
+    });
+    assert_eq!(rig.depth(DEAD), 1);
+    // The former home would not relay a message that is still past the limit.
+    net.define("q", &[("home", "a"), ("hop-limit", "8")]);
+    net
+}
+
+fn redrive(net: &mut Net) -> DeadLettersDone {
+    let (handle, all) = (net.at[B].handle.clone(), DeadLetterFilter::default());
+    net.at[B]
+        .ask(handle.dead_letters().redrive(&name(DEAD), &all))
+        .unwrap()
+}
+
+#[test]
+fn a_redrive_applies_the_key_after_the_queue_has_moved_here() {
+    let mut net = with_dead_letter();
+    net.at[A].put_with("q", "m", keyed("k"));
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    assert_eq!(redrive(&mut net).done, 1);
+    net.finish();
+    assert_eq!(net.at[B].depth("q"), 1);
+    assert_eq!(net.at[A].depth(DEAD) + net.at[B].depth(DEAD), 0);
+}
+
+#[test]
+fn a_redrive_skips_a_duplicate_of_a_put_to_queue_at_manager() {
+    let mut net = with_dead_letter();
+    net.at[B].put_with("q@a", "m", keyed("k"));
+    let skips = redrive(&mut net).skips_by_reason();
+    let reasons = Vec::from_iter(skips.keys().map(|it| it.as_str()));
+    assert_eq!(reasons, ["duplicate"]);
+}
+
+#[test]
+fn a_put_to_queue_at_manager_is_a_duplicate_of_a_redriven_message() {
+    let mut net = with_dead_letter();
+    assert_eq!(redrive(&mut net).done, 1);
+    net.at[B].put_with("q@a", "m", keyed("k"));
+    net.finish();
+    assert_eq!(net.at[A].depth("q"), 1);
+}
