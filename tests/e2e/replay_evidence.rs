@@ -86,3 +86,23 @@ fn a_copy_of_the_failed_version_is_preferred_to_a_newer_build() {
     let report = elsewhere.replay(&["failure.json"], "same-end");
     assert_eq!(report["replayed"]["digest"], report["recorded"]["digest"]);
 }
+
+#[test]
+fn a_skipped_wait_counts_against_the_deadline() {
+    let desk = Desk::with(&["traps"]);
+    let mut recording = desk.recording(&desk.fails("traps", "x"));
+    recording["component"]["digest"] = json!("0".repeat(64));
+    // The sample waits for a minute in this get, and then succeeds.
+    let id = "f".repeat(24);
+    recording["calls"] =
+        json!([{"call": "get", "queue": "traps", "select": id, "answer": "empty"}]);
+    recording["process"]["task-deadline"] = json!("5m");
+    let mut notes = |deadline: &str, verdict: &str| {
+        recording["process"]["deadline"] = json!(deadline);
+        desk.write("failure.json", recording.to_string());
+        let fix = ["failure.json", "--plugin", sample("sleeps").component];
+        desk.replay(&fix, verdict)["notes"].to_string()
+    };
+    says(&notes("1m", "inconclusive"), "skipped up to 60000 ms");
+    notes("2m", "cured");
+}

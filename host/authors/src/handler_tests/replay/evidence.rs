@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oncue_core::time::Millis;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::recording::{Answer, Call, Entry};
 use oncue_manager::contract::replay::{
@@ -186,6 +187,23 @@ impl<'a> Evidence<'a> {
         calls.filter(|call| payload(call).is_some()).last()
     }
 
+    /// Returns the last call of the replay that had not returned when the original run ended.
+    pub(super) fn pending_call(&self) -> Option<&Call> {
+        let pending = self
+            .used()
+            .filter(|it| matches!(it.answer, Answer::Pending));
+        pending.last().map(|entry| &entry.call)
+    }
+
+    /// Returns the recorded result and the requested wait of each call with [`Arguments`], in the
+    /// order of the replay.
+    pub(super) fn waits(&self) -> impl Iterator<Item = (&Answer, Millis)> {
+        self.order.iter().flatten().filter_map(|index| {
+            let wait = self.arguments.get(index)?.wait;
+            Some((&self.recorded.get(*index)?.answer, wait))
+        })
+    }
+
     fn used(&self) -> impl Iterator<Item = &Entry> {
         let indexes = self.order.iter().flatten();
         indexes.filter_map(|index| self.recorded.get(*index))
@@ -198,7 +216,7 @@ impl<'a> Evidence<'a> {
 fn payload(call: &Call) -> Option<&'static str> {
     match call {
         Call::Http { .. } => Some("the headers, bodies and timeouts of HTTP requests"),
-        Call::Sql { .. } => Some("the parameters and the commit of SQL statements"),
+        Call::Sql { .. } => Some("the parameters, the duration and the commit of SQL statements"),
         Call::Request { .. } => Some("the messages of request/reply calls"),
         // Puts and publishes are reported by destination, and the other calls send no data.
         Call::Put { .. }
@@ -234,8 +252,10 @@ fn unrecorded_arguments(call: &Call) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use oncue_core::names::QueueName;
+    use oncue_core::outcome::Outcome;
 
     use super::super::recurrence::{Doubt, doubt};
+    use super::super::waits::interrupted;
     use super::*;
 
     fn evidence<'a>(recorded: &'a [Entry], order: &[Option<usize>]) -> Evidence<'a> {
@@ -288,6 +308,25 @@ mod tests {
         assert!(doubt(&get).is_none());
         get.empty_wait = Some(recorded[0].call.clone());
         assert!(matches!(doubt(&get), Some(Doubt::Assumed(_))));
+    }
+
+    #[test]
+    fn a_failure_at_a_wait_that_the_deadline_interrupted_is_conditional() {
+        let (queue, select) = (QueueName::replies(), None);
+        let request = Call::Request {
+            queue: queue.clone(),
+        };
+        for call in [request, Call::Get { queue, select }] {
+            let answer = Answer::Pending;
+            let recorded = [Entry { call, answer }];
+            assert!(interrupted(Outcome::PastDeadline, &evidence(&recorded, &[])).is_none());
+            let used = evidence(&recorded, &[Some(0)]);
+            assert!(interrupted(Outcome::Rejected, &used).is_none());
+            assert!(matches!(
+                interrupted(Outcome::PastDeadline, &used),
+                Some(Doubt::Assumed(note)) if note.contains("ignores a shorter wait")
+            ));
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ use oncue_terminal::render::Screen;
 use serde::Deserialize;
 
 use self::evidence::Evidence;
+use self::recurrence::Doubt;
 use self::report::Report;
 use self::seeds::Attempt;
 use super::bench::Bench;
@@ -34,6 +35,7 @@ mod recurrence;
 mod report;
 mod seeds;
 mod sizes;
+mod waits;
 
 /// The time limit for repeating a replay with different random seeds.
 const SEEDS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -126,8 +128,8 @@ pub fn run(
             Ok(note) => report.confirm(note, evidence.unchecked()),
             Err(doubt) => report.doubt_fix(doubt),
         }
-    } else if !changes_only_limits(recorded, &tried) {
-        report.doubt_failure(recurrence::doubt(&evidence));
+    } else {
+        report.doubt_failure(failure_doubt(recorded, &tried, &evidence));
     }
     report.notes.extend(other_failures);
     report.notes.extend(input_notes(args, &changes));
@@ -145,6 +147,22 @@ pub fn run(
     match report.verdict == args.expect.unwrap_or(usual) {
         true => Ok(()),
         false => Err(Failure::new(Exit::Failed, "")),
+    }
+}
+
+/// Returns the reason why the change in `tried` may avoid the replayed failure on a host.
+fn failure_doubt(
+    recorded: &Recording,
+    tried: &Recording,
+    evidence: &Evidence<'_>,
+) -> Option<Doubt> {
+    let interrupted = waits::interrupted(recorded.outcome, evidence);
+    if changes_only_limits(recorded, tried) {
+        return interrupted.filter(|_| tried.process.deadline > recorded.process.deadline);
+    }
+    match recurrence::doubt(evidence) {
+        Some(Doubt::Unrecorded(reason)) => Some(Doubt::Unrecorded(reason)),
+        assumed => interrupted.or(assumed),
     }
 }
 
@@ -188,6 +206,7 @@ fn confirm_fix(
     let may_be_lucky = !draws_the_same && seeds::may_be_seeded(recorded);
     baseline::check_commits(recorded)?;
     evidence.check_order()?;
+    waits::check(bench, tried, evidence)?;
     let loaded = (!is_same_code)
         .then(|| load_failed_version(screen, recorded, on_host))
         .flatten();

@@ -179,7 +179,7 @@ impl Report {
         let (verdict, meaning) = match self.verdict {
             Verdict::SameEnd if self.is_conditional => (
                 "conditionally reproduced",
-                "fails again after a recorded error that this change may avoid",
+                "fails again after a recorded result that this change may avoid",
             ),
             Verdict::SameEnd => ("reproduced", "fails again in the same way"),
             Verdict::Cured if self.unchecked.is_empty() => {
@@ -195,7 +195,7 @@ impl Report {
             ),
             Verdict::OtherEnd if self.is_conditional => (
                 "different result",
-                "ends differently after a recorded error that this change may avoid",
+                "ends differently after a recorded result that this change may avoid",
             ),
             Verdict::OtherEnd => ("different result", "ends differently"),
             Verdict::Diverged => (
