@@ -21,6 +21,7 @@ pub(crate) use self::anchor::Anchor;
 pub use self::file::FileLog;
 pub use self::frame::Frame;
 pub(crate) use self::high_water::{FILE as HIGH_WATER_FILE, HighWater};
+pub(crate) use self::reader::ALL_FILES_MISSING;
 pub(crate) use self::segment::{is_segment, name as segment_name};
 
 /// The position just after a batch in the log. The default value is the start of an empty log.

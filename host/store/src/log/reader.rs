@@ -15,6 +15,9 @@ use super::high_water::HighWater;
 use super::{Findings, Position, Visitor, segment};
 use crate::disk::Disk;
 
+/// The loss that is reported if the log has no files.
+pub(crate) const ALL_FILES_MISSING: &str = "all files of the log (*.wal) are missing";
+
 /// The size of a disk sector, the unit that a disk writes atomically, in bytes.
 const SECTOR_BYTES: usize = 512;
 
@@ -94,7 +97,7 @@ impl Reader {
         }
         match &resume {
             Some((_, last)) => self.judge_rest(&bytes, last.end, high_water.is_some()),
-            None => self.lose("all files of the log (*.wal) are missing".to_owned()),
+            None => self.lose(ALL_FILES_MISSING.to_owned()),
         }
         let mut end = self.findings.end;
         if !self.findings.losses.is_empty() {

@@ -37,6 +37,7 @@ mod opening;
 mod reappeared;
 mod repair;
 mod repair_counts;
+mod salvaged_copy;
 mod space;
 #[cfg(target_os = "linux")]
 mod stop_causes;

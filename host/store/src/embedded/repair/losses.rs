@@ -18,8 +18,8 @@ use crate::embedded::engine::{Change, Engine, View, WriteFault};
 use crate::embedded::format::codec::{DedupRow, FormatRow, QueueRow};
 use crate::embedded::format::layout::{self, Key, QueueNo, Space};
 
-const MESSAGE: &str = "lost-message";
-const DOUBTFUL_MESSAGE: &str = "doubtful-message";
+pub(crate) const MESSAGE: &str = "lost-message";
+pub(crate) const DOUBTFUL_MESSAGE: &str = "doubtful-message";
 const REMOVED_MESSAGE: &str = "removed-message";
 const DROPPED_KEY: &str = "dropped-key";
 const DOUBTFUL_KEY: &str = "doubtful-key";

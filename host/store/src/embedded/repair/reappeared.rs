@@ -14,7 +14,10 @@ use crate::embedded::engine::{Engine, View, WriteFault};
 use crate::embedded::format::layout::{QueueNo, Space};
 use crate::embedded::index::lookup::read_body_row;
 
-const FILE: &str = "reappeared.txt";
+pub(crate) const FILE: &str = "reappeared.txt";
+
+/// The keyword that starts each line of the list.
+pub(crate) const MESSAGE: &str = "reappeared-message";
 
 /// The end of the report's line about reappeared messages, which refers to the list.
 pub(crate) const HINT: &str = ", listed in reappeared.txt. Keep consumers away, start the host \
@@ -49,7 +52,7 @@ pub(super) fn list(
     let entries = bodies.map(|body| -> io::Result<String> {
         let body = body.map_err(io::Error::other)?;
         let (id, queue) = (body.header.id, queue_name(body.queue));
-        Ok(format!("reappeared-message id={id} queue={queue}"))
+        Ok(format!("{MESSAGE} id={id} queue={queue}"))
     });
     // An interrupted repair has already cleared the indexes, so its list must not be replaced.
     let count = archive.list_once(FILE, entries).map_err(WriteFault::from)?;

@@ -10,4 +10,5 @@ pub(super) mod follower;
 mod gap_check;
 pub(super) mod owner;
 pub(super) mod salvaged_copy;
+mod salvaged_losses;
 mod term_history;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use oncue_core::time::Timestamp;
 
+use super::salvaged_losses;
 use crate::cluster::Mark;
 use crate::disk::unless_missing;
 use crate::embedded::directory::{DataDir, Marker, NEW_TABLES_FOLDER, TABLES_FOLDER};
@@ -19,7 +20,6 @@ use crate::embedded::format::layout::{FLUSH_KEY, Space};
 use crate::embedded::legacy::copy::copy_folder;
 use crate::embedded::open::recovery;
 use crate::embedded::open::trees;
-use crate::embedded::repair::{losses, reappeared};
 use crate::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use crate::log::{HIGH_WATER_FILE, segment_name};
 
@@ -100,10 +100,7 @@ impl SalvagedCopy {
                 handled message may be gone, but its handler's output may be missing";
             warnings.push(warning.to_owned());
         }
-        // Drop references to the report's files, which are deleted with the temporary store.
-        let (lines, hint) = (store.accepted_losses(), losses::list_hint());
-        let without_files = |line: &String| line.replace(&hint, "").replace(reappeared::HINT, "");
-        warnings.extend(lines.iter().skip(1).map(without_files));
+        warnings.extend(salvaged_losses::warnings(&store));
         Ok(Self {
             store,
             warnings,
