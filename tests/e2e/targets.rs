@@ -27,7 +27,7 @@ fn an_open_circuit_is_shown_everywhere_and_obeys_the_command_line() {
     host.put_together("traps", &["m"; 6]);
     until("the hold", || host.reason("traps") == "circuit-open");
     says("explain traps", 0, "oncue target probe bank");
-    says("target list", 0, "0 failed probes");
+    says("target list", 0, "0 failed probes since the last restart");
     assert!(page("/metrics").contains("oncue_target_circuit_open{target=\"bank\"} 1"));
     says("target probe bnak", 3, "[unknown-target]");
     says("target probe bank", 0, "will be sent as a probe");

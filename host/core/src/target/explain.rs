@@ -90,9 +90,10 @@ impl Target {
             }
             None => format!("next probe in {}", coarse(outage.next_probe.since(now))),
         };
+        // A restart resets the probe count, and may restore a failure that was not the latest.
         format!(
-            "open (it opened {duration} ago), with {failed_probes} so far. The last task to fail \
-             was task {task}, with the outcome \"{outcome}\"; {next}",
+            "open (it opened {duration} ago), with {failed_probes} since the last restart or \
+             failover. Task {task} failed with the outcome \"{outcome}\"; {next}",
             duration = coarse(now.since(outage.since)),
             failed_probes = number_of(outage.failed_probes.into(), "failed probe"),
             task = outage.last.task,
