@@ -25,6 +25,14 @@ impl Panel {
         let mut rows = vec![
             row("Version", |it| format::digest(&it.digest)),
             row("Share", |it| format!("{} %", it.share)),
+        ];
+        // The host counts no calls if the versions cannot run side by side, so zeros would be
+        // false.
+        let has_calls = |it: &VersionView| it.handled > 0 || it.failed > 0;
+        if view.next.share == 0 && !has_calls(&view.current) && !has_calls(&view.next) {
+            return Some(Self { view, rows });
+        }
+        rows.extend([
             row("Handled", |it| format::count(it.handled)),
             row("Failed", |it| {
                 let percent = 100.0 * per_call(it, it.failed);
@@ -36,7 +44,7 @@ impl Panel {
             row("Fuel per call", |it| {
                 format::count(per_call(it, it.fuel) as u64)
             }),
-        ];
+        ]);
         if view.next.failed > 0 {
             // The current version's counters exclude messages that the next version failed first.
             let handled = format::count(view.regressions);

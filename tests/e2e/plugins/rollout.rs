@@ -248,3 +248,16 @@ fn an_unguarded_toolchain_is_an_alarm_for_as_long_as_its_version_gets_messages()
     serves(&host, "p", &version(1));
     assert!(!is_raised());
 }
+
+#[test]
+fn a_rollout_that_counts_no_calls_shows_no_counts() {
+    let (_home, host) = rolling_out(&component("drain"), "rollout.share=100");
+    echoes(&host, &["x"; 5]);
+    let shown = run(&host, "plugin show p", 0);
+    assert!(shown.contains("ROLLOUT"), "{shown}");
+    assert!(
+        !shown.lines().any(|line| line.starts_with("handled")),
+        "{shown}"
+    );
+    assert!(!page_at(&host, "/plugins/p").contains("Time per call"));
+}

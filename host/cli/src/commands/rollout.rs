@@ -62,6 +62,11 @@ fn table(rollout: &RolloutView) -> Table {
     };
     row("version", |it| short_digest(&it.digest));
     row("share", |it| format!("{} %", it.share));
+    // The host counts no calls if the versions cannot run side by side, so zeros would be false.
+    let has_calls = |it: &VersionView| it.handled > 0 || it.failed > 0;
+    if rollout.next.share == 0 && !has_calls(&rollout.current) && !has_calls(&rollout.next) {
+        return table;
+    }
     row("handled", |it| format_number(it.handled));
     row("failed", |it| {
         let percent = 100.0 * per_call(it, it.failed);
