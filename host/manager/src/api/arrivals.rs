@@ -28,13 +28,14 @@ use crate::contract::reply::{self, NO_REQUEST, UNTAGGED};
 use crate::contract::transfer::{Batch, Carried};
 use crate::queues::ManagerState;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
+use crate::queues::channel::repeats::Repeat;
 use crate::queues::homes::moving;
 use crate::queues::route::Route;
 
 /// The reason why a received message is not put on its destination queue.
 enum Obstacle {
     /// The message is a duplicate according to its idempotency key.
-    Repeat,
+    Repeat(Repeat),
     /// The local queue that would store the message is full.
     Full {
         queue: QueueName,
@@ -63,6 +64,8 @@ pub(super) struct Arrivals<'a> {
     /// The number of puts collected so far, by queue.
     added: BTreeMap<QueueName, u64>,
     expired: u64,
+    /// The messages that were dropped as duplicates, with their ids at the sender.
+    repeats: Vec<(MessageId, Repeat)>,
     /// The batch's arrival time. Each message carries its delay and expiry as durations, which are
     /// measured from this time.
     arrival: Timestamp,
@@ -83,6 +86,7 @@ impl<'a> Arrivals<'a> {
             groups: BlockedGroups::new(shared, from),
             added: BTreeMap::new(),
             expired: 0,
+            repeats: Vec::new(),
             arrival: shared.now(),
         }
     }
@@ -112,7 +116,10 @@ impl<'a> Arrivals<'a> {
             }
             match self.direct(&mut put, carried.is_stray, faults) {
                 Ok(()) => {}
-                Err(Obstacle::Repeat) => continue,
+                Err(Obstacle::Repeat(repeat)) => {
+                    self.repeats.push((carried.id, repeat));
+                    continue;
+                }
                 Err(Obstacle::Full { queue, why }) => {
                     // A queue that took part of this batch is being drained, and keeps its retries.
                     let has_timed_out =
@@ -283,7 +290,7 @@ impl<'a> Arrivals<'a> {
             .map_err(|error| Obstacle::Lasting(DeadLetterReason::NotPermitted, error.message))?;
         let route = self.shared.route(target).map_err(|error| *error)?;
         if route.remote().is_none() {
-            self.check_key(put)?;
+            self.check_key(put, &route)?;
         }
         let is_relayed = route.remote().is_some();
         let has_expired = put.dead_letter.as_ref().is_some_and(|it| it.expired);
@@ -447,25 +454,32 @@ impl<'a> Arrivals<'a> {
     ///
     /// The store also checks keys when it commits, but a conflict there would fail every message
     /// that arrived in the same batch.
-    fn check_key(&self, put: &Put) -> Result<(), Obstacle> {
+    fn check_key(&self, put: &Put, route: &Route) -> Result<(), Obstacle> {
         let Some(key) = &put.key else { return Ok(()) };
         let store = &self.shared.store;
         let stored = store.key(&put.queue, &key.key, put.header.put_time);
         let stored = stored.map_err(Obstacle::Unreadable)?;
-        let stored = stored.map(|known| known.body_digest);
-        let earlier = self.puts.iter().filter(|it| it.queue == put.queue);
-        let earlier = earlier
-            .filter_map(|it| it.key.as_ref())
-            .find(|it| it.key == key.key);
-        match stored.or(earlier.map(|it| it.body_digest)) {
-            None => Ok(()),
-            // A channel may make a message persistent, so only the content is compared.
-            Some(digest) if !key.conflicts_with(digest, false) => Err(Obstacle::Repeat),
-            Some(digest) => {
-                let refusal = RefusedUnit::of_key(&put.queue, &key.key, digest);
-                Err(ApiError::from(CommitError::from(refusal)).into())
-            }
+        let has_key = |it: &&Put| it.key.as_ref().is_some_and(|it| it.key == key.key);
+        let mut earlier = self.puts.iter().filter(|it| it.queue == put.queue);
+        let (original, digest, oldest) = match (stored, earlier.find(has_key)) {
+            (Some(known), _) => (known.id, known.body_digest, put.header.put_time),
+            (None, Some(first)) => (
+                first.header.id,
+                first.key.as_ref().and_then(|it| it.body_digest),
+                first.header.put_time.min(put.header.put_time),
+            ),
+            (None, None) => return Ok(()),
+        };
+        // A channel may make a message persistent, so only the content is compared.
+        if key.conflicts_with(digest, false) {
+            let refusal = RefusedUnit::of_key(&put.queue, &key.key, digest);
+            return Err(ApiError::from(CommitError::from(refusal)).into());
         }
+        Err(Obstacle::Repeat(Repeat {
+            queue: put.queue.clone(),
+            original,
+            is_late: self.arrival.since(oldest) > route.attributes.idempotency_window,
+        }))
     }
 
     fn turn_away(
@@ -489,8 +503,12 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
-    /// Updates the metrics after the batch's puts have been committed.
+    /// Updates the metrics and logs the dropped duplicates, after the batch has been committed.
     pub(super) fn count(self) {
+        for (id, repeat) in &self.repeats {
+            let log = &self.shared.channels.repeats;
+            log.report(self.from, *id, repeat, self.arrival);
+        }
         let metrics = &self.shared.metrics;
         for (queue, count) in self.added {
             self.shared.look_up(&queue, |state| state.count_puts(count));

@@ -1,6 +1,7 @@
 //! The sender-side state of each channel, shared by the scheduler, the channel's task and the API.
 
 pub(crate) mod blocked_groups;
+pub(crate) mod repeats;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,6 +57,7 @@ pub(crate) fn write_row(namespace: &str, key: &str, row: &impl Serialize) -> Sta
 pub(crate) struct Channels {
     pub(crate) link: Option<Arc<dyn ChannelLink>>,
     pub(crate) by_name: RwLock<BTreeMap<ManagerName, Arc<Channel>>>,
+    pub(crate) repeats: repeats::RepeatLog,
 }
 
 impl Channels {
@@ -63,6 +65,7 @@ impl Channels {
         Self {
             link,
             by_name: RwLock::default(),
+            repeats: repeats::RepeatLog::default(),
         }
     }
 

@@ -136,8 +136,10 @@ impl SkipReason {
                  Use a token that has the right \"put\" on that queue"
             }
             Self::Duplicate => {
-                "the dead letter is a duplicate. The original queue already accepted this message \
-                 with the same idempotency key. Discard the dead letter"
+                "a message with the same idempotency key and the same content was already put or \
+                 redriven to the original queue. If the dead letter is a retry of that put, \
+                 discard it. If the producer reused the key for a new message, use \"oncue message \
+                 resend\" with --remove"
             }
             Self::NotDue => {
                 "this message, or an earlier message in its group, is delayed and is not due yet; \
