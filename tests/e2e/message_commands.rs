@@ -65,6 +65,19 @@ fn a_dead_letter_is_searched_edited_and_followed() {
 }
 
 #[test]
+fn an_import_warns_about_a_lost_idempotency_key() {
+    let (_home, host) = with_queues();
+    let pending = serde_json::json!({"had-idempotency-key": true});
+    let record = serde_json::json!({"reason": "hop-limit", "queue": "q", "pending": pending});
+    let line = serde_json::json!({"id": "1".repeat(24), "body": "a", "dead-letter": record});
+    for is_new in [true, false] {
+        let (code, _, talk) = with_input(&host, &["dlq", "import", "-"], &line.to_string());
+        assert_eq!(code, 0, "{talk}");
+        assert_eq!(talk.contains("had an idempotency key"), is_new, "{talk}");
+    }
+}
+
+#[test]
 fn an_export_is_imported_once_across_a_crash_and_a_fault_names_its_line() {
     let (home, host) = with_queues();
     dead_letter(&host, "q", "broken", &[0xff, 0]);

@@ -164,8 +164,8 @@ api_types! {
         /// The message's first failure, if it has since failed again on a backout queue.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub first: Option<Box<FirstFailureJson>> as Option<FirstFailureJson>,
-        /// The delay and idempotency key that a redrive applies, if the message never reached
-        /// `queue`.
+        /// The delay of the put and whether it had an idempotency key, if the message never
+        /// reached `queue`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub pending: Option<Box<PendingPutJson>> as Option<PendingPutJson>,
     }
@@ -187,25 +187,21 @@ api_types! {
         /// The id of the last task that failed.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub task: Option<String>,
-        /// The delay and idempotency key that a redrive applies, if the message never reached
-        /// `queue`.
+        /// The delay of the put and whether it had an idempotency key, if the message never
+        /// reached `queue`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub pending: Option<Box<PendingPutJson>> as Option<PendingPutJson>,
     }
 
-    /// The delay and idempotency key of a put that became a dead letter before it reached its
-    /// queue.
+    /// The options of a put that became a dead letter before it reached its queue.
     pub struct PendingPutJson as PendingPut {
         /// The earliest time at which the message may be delivered.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub due: Option<u64>,
-        /// The idempotency key of the put.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub idempotency_key: Option<String>,
-        /// A digest of the put, as 64 hexadecimal digits. It distinguishes a duplicate from a
-        /// different message with the same key.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub put_digest: Option<String>,
+        /// Whether the put had an idempotency key. A redrive applies the key, but an export does
+        /// not contain it, so an imported dead letter has none.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub had_idempotency_key: bool,
     }
 
     /// One page of a queue's messages, without their bodies.
@@ -317,12 +313,9 @@ impl From<&DeadLetter> for FirstFailureJson {
 
 impl From<&PendingPut> for PendingPutJson {
     fn from(pending: &PendingPut) -> Self {
-        let key = pending.key.as_ref();
-        let digest = key.and_then(|it| it.body_digest);
         Self {
             due: pending.due.map(|due| due.0),
-            idempotency_key: key.map(|it| it.key.clone()),
-            put_digest: digest.map(|it| it.map(|byte| format!("{byte:02x}")).concat()),
+            had_idempotency_key: pending.key.is_some(),
         }
     }
 }

@@ -38,6 +38,10 @@ const OUT_OF_ORDER: &str = "warning: messages that are imported to the queue whe
     not regain their positions in their groups, so they can be handled out of order. They go \
     behind the waiting messages of their groups, and do not wait for other dead letters";
 
+const LOST_KEYS: &str = "some dead letters in the input had an idempotency key, which an import \
+    does not restore. Their error messages say so. Check for a duplicate before you redrive or \
+    resend them";
+
 /// The maximum number of dead letters per request.
 const BATCH_LINES: usize = 250;
 
@@ -62,6 +66,8 @@ struct Importer<'a> {
     may_reorder: bool,
     /// Whether any message may have been imported to the queue where it failed.
     may_deliver: bool,
+    /// Whether a message may have been imported without its idempotency key.
+    may_lack_key: bool,
 }
 
 pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
@@ -76,6 +82,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         batch_limit: BatchLimit::default(),
         may_reorder: false,
         may_deliver: false,
+        may_lack_key: false,
     };
     let ended = importer.read();
     let Imported {
@@ -97,9 +104,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
             letters = number_of(unchecked, "imported dead letter")
         ));
     }
-    if importer.may_reorder {
-        context.screen.say(OUT_OF_ORDER);
-    }
+    importer.warn_of_losses();
     let said = format!("{} imported", number_of(imported, "dead letter"));
     if let Err(mut failure) = ended {
         failure.faults = [importer.progress(&failure), failure.faults].concat();
@@ -209,6 +214,16 @@ fn parse(line: &[u8], number: u64) -> Result<Value, Failure> {
 }
 
 impl Importer<'_> {
+    /// Warns if imported messages may have lost their group positions or idempotency keys.
+    fn warn_of_losses(&self) {
+        if self.may_reorder {
+            self.context.screen.say(OUT_OF_ORDER);
+        }
+        if self.may_lack_key {
+            self.context.screen.warn_incomplete(LOST_KEYS);
+        }
+    }
+
     /// Returns detail lines that report how far the import got before `failure`.
     fn progress(&self, failure: &Failure) -> Vec<String> {
         let (confirmed, sent) = (self.confirmed_line, self.sent_line);
@@ -296,8 +311,13 @@ impl Importer<'_> {
         let part = part.map_err(|failure| by_lines(failure, lines))?;
         self.confirmed_line = self.sent_line;
         let queue = self.args.holder.queue.as_str();
-        for letter in letters {
-            if part.imported > 0 && letter["dead-letter"]["queue"] == queue {
+        for letter in letters.iter().filter(|_| part.imported > 0) {
+            let record = &letter["dead-letter"];
+            let had_key = |it: &Value| it["pending"]["had-idempotency-key"] == true;
+            self.may_lack_key |= had_key(record) || had_key(&record["first"]);
+            // The host also accepts its own queue under the name `QUEUE@MANAGER`.
+            let origin = record["queue"].as_str().unwrap_or_default();
+            if origin.split('@').next() == Some(queue) {
                 self.may_deliver = true;
                 self.may_reorder |= letter["group"].is_string();
             }

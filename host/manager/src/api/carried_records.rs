@@ -1,11 +1,11 @@
-//! Validates the record of a dead letter that arrives from another queue manager. The caller
-//! decides which source queue the sender may claim.
+//! Validates the record of a dead letter that arrives from another queue manager or from an import.
+//! The caller decides which source queue the sender may claim.
 
 use oncue_core::message::{DeadLetter, MessageId};
 use oncue_core::message_limits::truncate_record;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::PendingPut;
+use oncue_core::unit_of_work::{PendingPut, PutAnswer};
 
 use crate::contract::put::{COPY_KEY_PREFIX, MAX_DELAY, MAX_TEXT, is_valid_key};
 
@@ -15,13 +15,20 @@ use crate::contract::put::{COPY_KEY_PREFIX, MAX_DELAY, MAX_TEXT, is_valid_key};
 /// sender is authenticated as `paris`, the source is recorded as `orders@unverified.paris`.
 pub(super) const UNVERIFIED: &str = "unverified.";
 
+/// The start of the warning about a removed idempotency key.
+const LOST_KEY: &str = "the message's idempotency key was removed";
+
+/// Why an imported dead letter loses its idempotency key.
+const NOT_EXPORTED: &str = "an export does not contain the key";
+
 fn is_unverified(queue: &QueueName) -> bool {
     let manager = queue.manager();
     manager.is_some_and(|it| it.as_str().starts_with(UNVERIFIED))
 }
 
 /// Bounds the record of the received message `id`, and converts its due time to the local clock.
-/// Removes its idempotency key, with a warning, unless the sender could use that key itself.
+/// Removes its idempotency key, with a warning, unless the key has a digest and the sender could
+/// use the key itself.
 ///
 /// `record.queue` must already be the local redrive target. `sent` is the time of the transfer on
 /// the sender's clock, and `now` is that time on the local clock.
@@ -37,6 +44,10 @@ pub(super) fn sanitize(record: &mut DeadLetter, id: MessageId, sent: Timestamp, 
         if refused.is_some() {
             report_lost_key(record, id, "the sending queue manager may not use it");
         }
+        // Without a digest, the key would match a put with any content.
+        if pending.key.take_if(|it| it.body_digest.is_none()).is_some() {
+            report_lost_key(record, id, "it arrived without a digest of the message");
+        }
         record.pending = (pending.due.is_some() || pending.key.is_some()).then_some(pending);
     }
     truncate_record(record);
@@ -47,15 +58,66 @@ fn is_transferable(key: &str) -> bool {
     is_valid_key(key) || (key.starts_with(COPY_KEY_PREFIX) && key.len() <= MAX_TEXT)
 }
 
-/// Logs that message `id` lost its idempotency key. The warning also goes at the start of the
-/// record's error message, where truncation cannot remove it.
+/// Returns whether `record` or its first failure has an idempotency key.
+pub(super) fn has_key(record: &DeadLetter) -> bool {
+    let mut records = std::iter::once(record).chain(record.first.as_deref());
+    records.any(|it| it.pending.as_ref().is_some_and(|it| it.key.is_some()))
+}
+
+/// Removes the idempotency keys from an imported record, and adds a warning to its error message.
+///
+/// A redrive of an imported key would let the importer block other puts, or test guesses about
+/// their bodies without a limit.
+pub(super) fn remove_imported_keys(record: &mut DeadLetter) {
+    if !has_key(record) {
+        return;
+    }
+    if let Some(first) = record.first.as_deref_mut() {
+        remove_imported_keys(first);
+    }
+    if let Some(mut pending) = record.pending.take() {
+        pending.key = None;
+        record.pending = pending.due.is_some().then_some(pending);
+    }
+    add_warning(record, NOT_EXPORTED);
+    truncate_record(record);
+}
+
+/// Logs the keys that a committed import removed. For each of `answers`, `keyed` has the source
+/// queue of the dead letter if it had a key.
+pub(super) fn log_imported_keys(keyed: &[Option<QueueName>], answers: &[PutAnswer]) {
+    for (queue, answer) in keyed.iter().zip(answers) {
+        if let Some(queue) = queue.as_ref().filter(|_| !answer.repeated) {
+            log_lost_key(queue, answer.id, NOT_EXPORTED);
+        }
+    }
+}
+
+/// Reports that message `id` lost its idempotency key, in the log and in its record.
 fn report_lost_key(record: &mut DeadLetter, id: MessageId, cause: &str) {
-    let warning = format!(
-        "the message's idempotency key was removed, because {cause}. Check for a duplicate before \
-         you redrive or resend the message"
-    );
-    tracing::warn!(queue = %record.queue, message_id = %id, "{warning}");
-    record.detail = format!("{warning}. Its error: {detail}", detail = record.detail);
+    log_lost_key(&record.queue, id, cause);
+    add_warning(record, cause);
+}
+
+fn log_lost_key(queue: &QueueName, id: MessageId, cause: &str) {
+    let warning = lost_key_warning(cause);
+    tracing::warn!(queue = %queue, message_id = %id, "{warning}");
+}
+
+/// Puts the warning about a removed key at the start of the record's error message, where
+/// truncation cannot remove it. Does nothing if such a warning is already there.
+fn add_warning(record: &mut DeadLetter, cause: &str) {
+    if !record.detail.starts_with(LOST_KEY) {
+        let warning = lost_key_warning(cause);
+        record.detail = format!("{warning}. Its error: {detail}", detail = record.detail);
+    }
+}
+
+fn lost_key_warning(cause: &str) -> String {
+    format!(
+        "{LOST_KEY}, because {cause}. Check for a duplicate before you redrive or resend the \
+         message"
+    )
 }
 
 /// Merges the two failure records of message `id`, which arrived as a dead letter (`earlier`) and

@@ -14,6 +14,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use sha2::{Digest as _, Sha256};
 
+use super::carried_records::{has_key, log_imported_keys, remove_imported_keys};
 use super::handle::DeadLetters;
 use super::resend::resend_target;
 use crate::contract::error::ApiError;
@@ -61,6 +62,11 @@ impl ExportedLetter {
         let digest = Vec::from_iter(digest.iter().take(8).map(|byte| format!("{byte:02x}")));
         format!("{IMPORT_KEY_PREFIX}{}:{}:{label}", self.id, digest.concat())
     }
+
+    /// Returns the source queue if the original put had an idempotency key.
+    fn keyed_queue(&self) -> Option<QueueName> {
+        has_key(&self.record).then(|| self.record.queue.clone())
+    }
 }
 
 impl DeadLetters<'_> {
@@ -103,7 +109,7 @@ impl DeadLetters<'_> {
             } else if self.was_imported_elsewhere(queue, &places, &letter, label, browsable)? {
                 counts.repeated += 1;
             } else {
-                self.check_no_second_commit(queue, &letter)?;
+                self.check_no_second_commit(&state.name, &letter)?;
                 is_unchecked.push(self.may_have_other_id(&places, &letter));
                 let mut options = std::mem::take(&mut letter.options);
                 first_ids.push(FirstId::of(letter.id, &options.properties));
@@ -119,6 +125,7 @@ impl DeadLetters<'_> {
             self.handle.give_way().await?;
         }
         self.check_import_room(&state, &new, label)?;
+        let keyed = Vec::from_iter(new.iter().map(ExportedLetter::keyed_queue));
         let mut new = new.into_iter().zip(first_ids);
         let restore = |put: &mut Put, _: &mut Unit| {
             if let Some((letter, first_id)) = new.next() {
@@ -126,6 +133,7 @@ impl DeadLetters<'_> {
             }
         };
         let answers = self.handle.put_amended(puts, putter, restore).await?;
+        log_imported_keys(&keyed, &answers);
         let repeated = answers.iter().filter(|answer| answer.repeated).count() as u64;
         counts.repeated += repeated;
         counts.imported = answers.len() as u64 - repeated;
@@ -142,12 +150,15 @@ impl DeadLetters<'_> {
 
     /// Fails if `letter` must not be imported to `queue`.
     fn check_belongs_on(self, queue: &QueueState, letter: &ExportedLetter) -> Result<(), ApiError> {
-        self.check_holder(&queue.name, &letter.record.queue)?;
-        check_retention(queue, letter)?;
+        // Another queue manager exports a local queue's name as `QUEUE@MANAGER`. Accepting that
+        // name grants nothing, because the caller also needs the put right on `queue`.
+        let origin = self.shared.localized(&letter.record.queue);
+        self.check_holder(&queue.name, &origin)?;
+        check_retention(queue, &origin)?;
         check_not_retry_queue(queue)?;
         check_expiry_mark(&queue.name, letter)?;
-        check_pending(&queue.name, letter, self.shared.wall())?;
-        check_resent_mark(&queue.name, letter)
+        check_pending(&queue.name, &origin, letter, self.shared.wall())?;
+        check_resent_mark(&queue.name, &origin, letter)
     }
 
     /// Returns whether a copy of `letter` could be on one of `places` under another id. That is so
@@ -170,7 +181,7 @@ impl DeadLetters<'_> {
             && (record.task.is_some() || record.process.is_some())
         {
             // A redrive skips such a dead letter, but its own queue would deliver it at once.
-            if *queue != record.queue || queue.is_dead_letter() {
+            if *queue != self.shared.localized(&record.queue) || queue.is_dead_letter() {
                 return Ok(());
             }
             let text = format!(
@@ -201,7 +212,8 @@ impl DeadLetters<'_> {
     ) -> Vec<QueueName> {
         // Backout queues come first, in case the message is redriven during the search.
         let mut places = Vec::from_iter(backout_queues.iter().cloned());
-        places.extend(self.handle.messages().places_after(origin));
+        let origin = self.shared.localized(origin);
+        places.extend(self.handle.messages().places_after(&origin));
         places
     }
 
@@ -332,7 +344,8 @@ impl DeadLetters<'_> {
         header.expires = letter.expires.map(|end| skew.to_steady(end));
         header.hop_count = letter.hop_count;
         // A redrive keeps the priority, so it must be on the scale that the source queue has here.
-        if let Some(source) = self.shared.queue_state(&letter.record.queue) {
+        let origin = self.shared.localized(&letter.record.queue);
+        if let Some(source) = self.shared.queue_state(&origin) {
             source.apply_priority(header);
         }
         header
@@ -359,6 +372,7 @@ impl DeadLetters<'_> {
             }
         };
         let mut record = Box::new(letter.record);
+        remove_imported_keys(&mut record);
         localize(&mut record);
         if let Some(mut first) = record.first.take() {
             localize(&mut first);
@@ -370,8 +384,8 @@ impl DeadLetters<'_> {
 
 /// Rejects the import of a dead letter to a queue that deletes messages automatically, such as an
 /// auto-delete queue. The dead letter's own source queue is always accepted.
-fn check_retention(queue: &QueueState, letter: &ExportedLetter) -> Result<(), ApiError> {
-    if queue.name == letter.record.queue || queue.keeps_dead_letters() {
+fn check_retention(queue: &QueueState, origin: &QueueName) -> Result<(), ApiError> {
+    if queue.name == *origin || queue.keeps_dead_letters() {
         return Ok(());
     }
     let text = format!(
@@ -417,23 +431,24 @@ fn check_expiry_mark(queue: &QueueName, letter: &ExportedLetter) -> Result<(), A
     Err(ApiError::new(Code::InvalidParameter, text))
 }
 
-/// Rejects the import of a dead letter to its source queue if it has an idempotency key or is not
-/// due yet. Only a redrive applies those.
+/// Rejects the import of a dead letter to its source queue if it had an idempotency key or is not
+/// due yet. The operator must first check for a duplicate, and only a redrive applies the delay.
 fn check_pending(
     queue: &QueueName,
+    origin: &QueueName,
     letter: &ExportedLetter,
     wall: Timestamp,
 ) -> Result<(), ApiError> {
     let record = &letter.record;
-    let has_key = record.pending.as_ref().is_some_and(|it| it.key.is_some());
-    let needs_redrive = has_key || record.due_after(wall).is_some();
-    if !needs_redrive || *queue != record.queue || queue.is_dead_letter() {
+    let had_key = record.pending.as_ref().is_some_and(|it| it.key.is_some());
+    let needs_redrive = had_key || record.due_after(wall).is_some();
+    if !needs_redrive || queue != origin || queue.is_dead_letter() {
         return Ok(());
     }
     let text = format!(
         "dead letter {id} has a delay or an idempotency key, so importing it to its original queue \
-         \"{queue}\" could deliver it early or twice. Import it to \"{dead_letter_queue}\", then \
-         redrive it",
+         \"{queue}\" could deliver it early or twice. Import it to \"{dead_letter_queue}\", \
+         check for a duplicate, then redrive it",
         id = letter.id,
         dead_letter_queue = QueueName::dead_letter()
     );
@@ -442,8 +457,12 @@ fn check_pending(
 
 /// Rejects the import of a dead letter to its source queue if an operator has already resent it.
 /// The resent copy and the imported message would both be processed.
-fn check_resent_mark(queue: &QueueName, letter: &ExportedLetter) -> Result<(), ApiError> {
-    if !letter.record.resent || *queue != letter.record.queue || queue.is_dead_letter() {
+fn check_resent_mark(
+    queue: &QueueName,
+    origin: &QueueName,
+    letter: &ExportedLetter,
+) -> Result<(), ApiError> {
+    if !letter.record.resent || queue != origin || queue.is_dead_letter() {
         return Ok(());
     }
     let text = format!(

@@ -10,7 +10,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, PendingPut};
 use oncue_manager::api::ExportedLetter;
 use oncue_manager::contract::amqp::restore;
 use oncue_manager::contract::port::PutOptions;
-use oncue_manager::contract::put::{MAX_TEXT, faults as put_faults, reserved_key_prefix};
+use oncue_manager::contract::put::faults as put_faults;
 use utoipa::ToSchema;
 
 use super::fields::{Faults, integer, join, known_fields, shown, text, word};
@@ -88,7 +88,7 @@ const FIRST_FAILURE_FIELDS: &[&str] = &[
     "reason", "outcome", "queue", "process", "attempts", "task", "pending",
 ];
 
-const PENDING_FIELDS: &[&str] = &["due", "idempotency-key", "put-digest"];
+const PENDING_FIELDS: &[&str] = &["due", "had-idempotency-key"];
 
 /// A request to import exported dead letters.
 #[derive(ToSchema)]
@@ -268,46 +268,19 @@ fn first_failure(fields: &mut Reader<'_, '_>) -> Option<Box<DeadLetter>> {
 }
 
 /// Reads the field `pending` of a dead-letter record.
-///
-/// The key grants nothing new, because an import needs the right to put to the record's queue.
 fn pending(fields: &mut Reader<'_, '_>) -> Option<Box<PendingPut>> {
     let raw = fields.optional("pending", Ok)?;
     let path = join(fields.path, "pending");
     let mut fields = Reader::new(raw, PENDING_FIELDS, &path, fields.faults);
     let due = fields.time("due");
-    let body_digest = fields.optional("put-digest", put_digest);
-    let key = fields.optional("idempotency-key", pending_key);
-    let key = key.map(|key| IdempotencyKey {
-        key,
-        body_digest,
-        // A redrive starts the key's window.
+    let had_key = fields.optional("had-idempotency-key", super::fields::boolean) == Some(true);
+    // An export contains no key. The manager removes this placeholder and reports the loss.
+    let key = had_key.then(|| IdempotencyKey {
+        key: String::new(),
+        body_digest: None,
         until: Timestamp(0),
     });
     (due.is_some() || key.is_some()).then(|| Box::new(PendingPut { due, key }))
-}
-
-fn pending_key(raw: &Raw) -> Result<String, String> {
-    let key = text(raw)?;
-    let problem = match reserved_key_prefix(key) {
-        Some(prefix) => format!("starts with \"{prefix}\", which only the host may use"),
-        None if (1..=MAX_TEXT).contains(&key.len()) => return Ok(key.to_owned()),
-        None => format!("must have 1 to {MAX_TEXT} bytes"),
-    };
-    Err(format!(
-        "{problem}; remove the field, and check for a duplicate before you redrive the message"
-    ))
-}
-
-fn put_digest(raw: &Raw) -> Result<[u8; 32], String> {
-    let (digits, mut digest) = (text(raw)?, [0; 32]);
-    let invalid = || format!("is {}; use 64 hexadecimal digits", shown(raw));
-    if digits.len() != 64 || !digits.bytes().all(|it| it.is_ascii_hexdigit()) {
-        return Err(invalid());
-    }
-    for (index, byte) in digest.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&digits[2 * index..][..2], 16).map_err(|_error| invalid())?;
-    }
-    Ok(digest)
 }
 
 fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {

@@ -48,7 +48,6 @@ MessageEvent event reason
 MessageOutcome detail id outcome
 Move hindrance phase to
 PageJson next
-PendingPut idempotency-key put-digest
 Process component component-reason digest name origins queues warnings
 PutCount queue
 Queue alarms control name next-scheduled-local origins reason reason-text verdict warnings

@@ -1,4 +1,4 @@
-//! An export and an import keep the delay and idempotency key of a dead letter.
+//! An export and an import keep the delay of a dead letter, but never its idempotency key.
 
 use serde_json::{Value, json};
 
@@ -10,26 +10,34 @@ fn export(pending: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn an_imported_delay_and_key_are_exported_again() {
+async fn an_import_keeps_the_delay_and_warns_once_about_the_key() {
     let server = started().await;
-    let pending = json!({"due": 5, "idempotency-key": "k", "put-digest": "0f".repeat(32)});
+    let mut letters = export(&json!({"due": 5, "had-idempotency-key": true}));
     let path = format!("{DEAD}/import");
-    server.json("POST", &path, export(&pending)).await.is(200);
-    let page = server.get(&format!("{DEAD}/messages")).await.is(200).json();
-    assert_eq!(page["messages"][0]["dead-letter"]["pending"], pending);
+    for (index, label) in ["first", "second"].into_iter().enumerate() {
+        letters["label"] = json!(label);
+        server.json("POST", &path, letters.clone()).await.is(200);
+        let page = server.get(&format!("{DEAD}/messages")).await.is(200).json();
+        let record = &page["messages"][index]["dead-letter"];
+        assert_eq!(record["pending"], json!({"due": 5}));
+        let detail = record["detail"].as_str().unwrap();
+        assert_eq!(detail.matches("key was removed").count(), 1, "{detail}");
+        letters["messages"][0]["dead-letter"]["detail"] = json!(detail);
+    }
 }
 
 #[tokio::test]
 async fn an_import_refuses_a_delay_or_key_that_it_cannot_keep() {
     let server = started().await;
     let (direct, dead) = ("/v1/queues/q/import", format!("{DEAD}/import"));
-    for pending in [json!({"due": 1_u64 << 50}), json!({"idempotency-key": "k"})] {
+    let keyed = json!({"had-idempotency-key": true});
+    for pending in [json!({"due": 1_u64 << 50}), keyed] {
         let answer = server.json("POST", direct, export(&pending)).await;
         answer.problem(400, "invalid-parameter");
     }
     for pending in [
-        json!({"idempotency-key": "oncue.schedule/1"}),
-        json!({"idempotency-key": "k", "put-digest": "0f"}),
+        json!({"idempotency-key": "k"}),
+        json!({"put-digest": "0f".repeat(32)}),
     ] {
         server.json("POST", &dead, export(&pending)).await.is(400);
     }

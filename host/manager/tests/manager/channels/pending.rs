@@ -1,9 +1,11 @@
 //! A put that becomes a dead letter before it reaches its queue keeps its delay and key.
 
+use oncue_core::code::Code;
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::outcome::CallEnd;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{IdempotencyKey, PendingPut};
+use oncue_manager::api::ExportedLetter;
 use oncue_manager::contract::channel::ResetChoice::SetAside;
 use oncue_manager::contract::idempotency::body_digest;
 use oncue_manager::contract::link::{decode, encode};
@@ -99,12 +101,21 @@ fn a_put_past_the_hop_limit_keeps_its_delay_and_idempotency_key() {
 
 #[test]
 fn a_received_dead_letter_keeps_its_delay_and_a_permitted_key() {
-    for (target, holder, origin, key, is_kept) in [
-        ("failed", "failed", "orders@berlin", "k", true),
-        ("unknown", DEAD, "orders@berlin", "k", true),
-        ("failed", "failed", "pay@berlin", "k", false),
-        ("unknown", DEAD, "pay@berlin", "k", false),
-        ("failed", "failed", "orders@berlin", "oncue-import:", false),
+    let some = Some([7; 32]);
+    for (target, holder, origin, key, body_digest, is_kept) in [
+        ("failed", "failed", "orders@berlin", "k", some, true),
+        ("unknown", DEAD, "orders@berlin", "k", some, true),
+        ("failed", "failed", "orders@berlin", "k", None, false),
+        ("failed", "failed", "pay@berlin", "k", some, false),
+        ("unknown", DEAD, "pay@berlin", "k", some, false),
+        (
+            "failed",
+            "failed",
+            "orders@berlin",
+            "oncue-import:",
+            some,
+            false,
+        ),
     ] {
         let (mut paris, mut berlin) = pair();
         berlin.rig.define("failed", &[]);
@@ -118,7 +129,7 @@ fn a_received_dead_letter_keeps_its_delay_and_a_permitted_key() {
             due: Some(Timestamp(HOUR)),
             key: Some(IdempotencyKey {
                 key: key.to_owned(),
-                body_digest: None,
+                body_digest,
                 until: Timestamp(0),
             }),
         }));
@@ -129,5 +140,46 @@ fn a_received_dead_letter_keeps_its_delay_and_a_permitted_key() {
         assert_eq!(record.detail.contains("key was removed"), !is_kept);
         assert_eq!(record.due_after(record.time), Some(record.time.after(HOUR)));
         assert_eq!(record.pending.unwrap().key.is_some(), is_kept);
+    }
+}
+
+#[test]
+fn an_import_recognizes_a_local_queue_by_its_qualified_name() {
+    let refused = Err(Code::InvalidParameter);
+    for (queue, mark, expected) in [
+        ("orders", "none", Ok(1)),
+        ("failed", "resent", Ok(1)),
+        ("orders", "resent", refused),
+        ("orders", "delayed", refused),
+        ("orders", "in-doubt", refused),
+    ] {
+        let (mut paris, mut berlin) = pair();
+        berlin.rig.define("failed", &[]);
+        berlin.rig.define("orders", &[("backout-queue", "failed")]);
+        paris.rig.define("spare", &[]);
+        paris.rig.put("spare", "m");
+        let (reason, origin) = (DeadLetterReason::HopLimit, name("orders@berlin"));
+        let mut record = *DeadLetter::of_channel(reason, origin, String::new(), Timestamp(0));
+        record.resent = mark == "resent";
+        let due = (mark == "delayed").then_some(Timestamp(1 << 50));
+        record.pending = Some(Box::new(PendingPut { due, key: None }));
+        if mark == "in-doubt" {
+            (record.reason, record.process) = (DeadLetterReason::InDoubt, Some("p".to_owned()));
+        }
+        let letters = vec![ExportedLetter {
+            id: paris.rig.browse("spare")[0].message.header.id,
+            body: "m".into(),
+            options: PutOptions::default(),
+            put_time: None,
+            expires: None,
+            hop_count: 0,
+            record,
+        }];
+        let (handle, all) = (berlin.rig.handle.clone(), VisibleQueues::default());
+        let (to, dead_letters) = (name(queue), handle.dead_letters());
+        let import = dead_letters.import(&to, letters, "", None, &all);
+        let done = berlin.rig.ask(import);
+        let done = done.map(|it| it.imported).map_err(|error| error.code);
+        assert_eq!(done, expected, "{queue} {mark}");
     }
 }
