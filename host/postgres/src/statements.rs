@@ -34,7 +34,7 @@ macro_rules! base_is_confirmed {
                 (SELECT bool_or(base.checksum =
                         CASE log.number WHEN base.number THEN log.checksum ELSE log.previous END)
                     FROM log
-                    WHERE log.number IN (base.number, base.number % 9223372036854775807 + 1)),
+                    WHERE log.number IN (base.number, least(base.number, 9223372036854775806) + 1)),
                 (base.number = 1 AND base.checksum = base.parts_checksum)
                     OR base.number BETWEEN 1 AND (SELECT acknowledged FROM lease)
             ) END"
