@@ -71,6 +71,8 @@ impl Mismatches {
         // The limit keeps the client from guessing the original message by trial and error.
         let known = self.by_key.get(&key).filter(|(_, until)| now < *until);
         let count = known.map_or(0, |(count, _)| *count);
+        // `QUEUE` and `QUEUE@MANAGER` share an entry, although their windows may differ.
+        let until = known.map_or(until, |(_, earlier)| until.max(*earlier));
         if count >= MAX_MISMATCHES || now < self.overflow_until {
             return false;
         }
@@ -195,6 +197,16 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mismatch_with_a_shorter_window_does_not_end_the_count_early() {
+        let mut own = Mismatches::default();
+        for until in [100, 100, 2] {
+            assert!(own.admit(7, false, Timestamp(1), Timestamp(until)));
+        }
+        assert!(!own.admit(7, true, Timestamp(99), Timestamp(200)));
+        assert!(own.admit(7, true, Timestamp(100), Timestamp(200)));
+    }
 
     #[test]
     fn a_caller_cannot_reset_a_count_by_filling_its_table() {
