@@ -125,7 +125,9 @@ fn commits(loss: Option<String>) -> Found {
                 "switch back to the database server that has the lost commits, but only if no host \
                  has used --accept-loss or served requests from the current database since the \
                  loss. Otherwise, switching back would abandon the newer commits, so some messages \
-                 would be lost and others delivered again. To continue without the lost commits \
+                 would be lost and others delivered again. If no server has the commits, a host's \
+                 copy may still have them. To rescue a copy, stop its host and run \
+                 \"oncue backup FILE --data-dir DIR\". To continue without the lost commits \
                  instead, keep the old server's data and start a host once with --accept-loss",
             ),
         ),

@@ -25,7 +25,8 @@ const READ_BYTES: usize = 16 * 1024 * 1024;
 /// The snapshot's last log entry and the next one both record its checksum, and one match is
 /// enough. Pruning keeps both. If the log has neither entry, there are two valid cases. A restored
 /// snapshot has number 1 and the checksum of its parts. Otherwise log rows were deleted, and the
-/// lease must show that the log once reached the snapshot.
+/// lease must show that the log once reached the snapshot. In both cases, the position that
+/// [`PUBLISH`] recorded for this snapshot must match. Older versions recorded none.
 macro_rules! base_is_confirmed {
     () => {
         "CASE base.id
@@ -35,8 +36,12 @@ macro_rules! base_is_confirmed {
                         CASE log.number WHEN base.number THEN log.checksum ELSE log.previous END)
                     FROM log
                     WHERE log.number IN (base.number, least(base.number, 9223372036854775806) + 1)),
-                (base.number = 1 AND base.checksum = base.parts_checksum)
-                    OR base.number BETWEEN 1 AND (SELECT acknowledged FROM lease)
+                ((base.number = 1 AND base.checksum = base.parts_checksum)
+                    OR base.number BETWEEN 1 AND (SELECT acknowledged FROM lease))
+                AND NOT EXISTS (SELECT FROM documents WHERE documents.name = 'base-position'
+                    AND split_part(encode(body, 'escape'), ' ', 1) = base.id::text
+                    AND encode(body, 'escape') <>
+                        concat_ws(' ', base.id, base.number, base.checksum))
             ) END"
     };
 }
@@ -111,18 +116,24 @@ const READ: &str = "
 
 /// The statement that makes an uploaded snapshot the current one. The current snapshot's number is
 /// ignored if its header is damaged, or if its checksum identifies an earlier log entry.
+///
+/// It also records the new position in `documents`, which confirms the header if the log is lost.
 const PUBLISH: &str = concat!(
     "
-    UPDATE base SET id = $1, begun = 0, number = $2, checksum = $3, start = $4, parts = $5,
-        bytes = $6, message_bytes = $7, parts_checksum = $8
-    WHERE begun = $1 AND (number <= $2 OR NOT ",
+    WITH published AS (
+        UPDATE base SET id = $1, begun = 0, number = $2, checksum = $3, start = $4, parts = $5,
+            bytes = $6, message_bytes = $7, parts_checksum = $8
+        WHERE begun = $1 AND (number <= $2 OR NOT ",
     base_is_confirmed!(),
     "
-            OR EXISTS (SELECT FROM log WHERE log.number <= $2 AND log.checksum = base.checksum))
-        AND (SELECT count(*) FROM base_parts WHERE id = $1) = $5
-        AND (EXISTS (SELECT FROM log WHERE number = $2 AND checksum = $3)
-            OR (number < $2 AND EXISTS (SELECT FROM lease WHERE epoch = 0 FOR SHARE)))
-    RETURNING true"
+                OR EXISTS (SELECT FROM log WHERE log.number <= $2 AND log.checksum = base.checksum))
+            AND (SELECT count(*) FROM base_parts WHERE id = $1) = $5
+            AND (EXISTS (SELECT FROM log WHERE number = $2 AND checksum = $3)
+                OR (number < $2 AND EXISTS (SELECT FROM lease WHERE epoch = 0 FOR SHARE)))
+        RETURNING id, number, checksum
+    ) INSERT INTO documents (name, body)
+    SELECT 'base-position', convert_to(concat_ws(' ', id, number, checksum), 'UTF8') FROM published
+    ON CONFLICT (name) DO UPDATE SET body = excluded.body RETURNING true"
 );
 
 /// The query that returns a row if snapshot parts or log entries are missing. It reads the current

@@ -86,3 +86,41 @@ fn a_restored_snapshot_is_accepted_only_at_its_own_position() {
     );
     check();
 }
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_snapshot_is_accepted_only_at_its_own_position_after_the_log_is_deleted() {
+    let database = Database::start();
+    let machine = || Machine::new(&database.url(), Duration::from_secs(600));
+    let (owning, joining) = (machine(), machine());
+    let owner = owning.own();
+    for number in 0..5 {
+        commit(&owner, number).unwrap();
+    }
+    owning.beat(&owner);
+    // The gap makes the owner write a snapshot.
+    database.psql("DELETE FROM oncue.log WHERE number = 3");
+    (0..100).for_each(|_| owner.step_base());
+    commit(&owner, 5).unwrap();
+    owning.beat(&owner);
+    let postgres = Postgres::new(&database.url(), Duration::from_secs(600)).unwrap();
+    let mut connection = postgres.connect();
+    let mut is_confirmed = || !connection.has_gap(0, 0).unwrap();
+
+    database.psql("DELETE FROM oncue.log");
+    assert!(is_confirmed());
+    database.psql("UPDATE oncue.base SET number = (SELECT acknowledged FROM oncue.lease)");
+    assert!(!is_confirmed());
+    let mut newcomer = joining.follow();
+    for _ in 0..20 {
+        // The host may also report the missing log entries as an error.
+        let _ = newcomer.step();
+    }
+    assert!(newcomer.digest().is_err());
+
+    // An older version publishes a snapshot without recording its position.
+    database.psql("UPDATE oncue.base SET id = -id; UPDATE oncue.base_parts SET id = -id");
+    assert!(is_confirmed());
+    database.psql("DELETE FROM oncue.documents WHERE name = 'base-position'");
+    assert!(is_confirmed());
+}

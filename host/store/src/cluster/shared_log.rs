@@ -139,7 +139,9 @@ impl SharedLog {
             (Some(what), _) | (_, Some(what)) if !accepts_loss => Err(io::Error::other(format!(
                 "the database has lost acknowledged commits: {what}. You can switch back to a \
                  database server that still has them, but only if no host has used --accept-loss \
-                 or served requests since the loss. Switching back discards all later commits. To \
+                 or served requests since the loss. Switching back discards all later commits. If \
+                 no server has the commits, a host's copy may still have them. To rescue a copy, \
+                 stop its host and run \"oncue backup FILE --data-dir DIR\". To \
                  continue without the lost commits instead, start a host once with --accept-loss"
             ))),
             _ => Ok(true),

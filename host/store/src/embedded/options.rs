@@ -174,7 +174,9 @@ pub enum OpenError {
          host's copy (\"{directory}\") may lack the commits too. You can switch back to a server \
          that still has the commits, but only if no host has used --accept-loss or served from the \
          current database since the loss. Switching back discards all later commits, which loses \
-         some messages and redelivers others. To continue without the missing commits instead, \
+         some messages and redelivers others. If no server has the commits, a host's copy may \
+         still have them. To rescue a copy, stop its host and run \
+         \"oncue backup FILE --data-dir DIR\". To continue without the missing commits instead, \
          start each host that reports this error once with --accept-loss [store-corrupt]",
         directory = path.display()
     )]
