@@ -66,7 +66,12 @@ impl DefinitionPatch {
             if changes.clone().any(|(name, _)| name == attribute) {
                 let fact = "is set both as a whole (NAME=VALUE) and field by field \
                     (NAME.FIELD=VALUE); use only one form";
-                return Err(refuse(Fault::new(attribute, fact)));
+                let is_reset = resets.iter().any(|it| it == attribute);
+                let hint = match attribute == "schedule" && !is_reset {
+                    true => ". Write schedule.cron=EXPRESSION instead of schedule=EXPRESSION",
+                    false => "",
+                };
+                return Err(refuse(Fault::new(attribute, format!("{fact}{hint}"))));
             }
             let value = values.entry(attribute).or_insert_with(|| {
                 let value = at(at(&view, "attributes"), attribute);
