@@ -253,7 +253,7 @@ fn the_go_kit_does_a_handlers_usual_work() {
     kit.fails("leak", "", "a goroutine has not ended");
     // Go simulates the network inside the guest, so nothing is contacted.
     let server = kit.web.origin().replace("http://", "");
-    kit.fails("dial", &server, "has no sockets");
+    kit.fails("dial", &server, "a Go handler has no sockets");
 }
 
 #[test]

@@ -18,8 +18,8 @@ discards_packets() {
 refuse_udp() {
     [ -z "${ONCUE_ALLOW_UDP:-}" ] || return 0
     if discards_packets "$1"; then
-        echo "error: the program opens a UDP socket, but a handler has no sockets, and Go would" \
-            "discard the packets without an error. Put a message on a queue, or use HTTP" \
+        echo "error: the program opens a UDP socket, but a Go handler has no sockets, and Go" \
+            "would discard the packets without an error. Put a message on a queue, or use HTTP" \
             '(import _ "oncue/transport"). If that code never runs, set ONCUE_ALLOW_UDP=1.' >&2
         exit 1
     fi

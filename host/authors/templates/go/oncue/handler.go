@@ -169,7 +169,7 @@ func onMessage(handle uint32) (address uint32) {
 		// do not wrap their cause.
 		if strings.Contains(reason, "connect: Connection refused") ||
 			strings.Contains(reason, "write: Connection reset by peer") {
-			reason += ` (a handler has no sockets; for HTTP, import _ "oncue/transport")`
+			reason += ` (a Go handler has no sockets; for HTTP, import _ "oncue/transport")`
 		}
 	}
 	abi.Call(func() {
