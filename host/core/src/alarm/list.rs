@@ -132,10 +132,12 @@ alarms! {
     ClockStepped = "clock-stepped",
         "check that the clock is right, and let a time service adjust it gradually; this alarm \
          clears after an hour";
-    /// Raised when a schedule puts messages on a queue that has no working handler.
+    /// Raised when a schedule puts messages on a queue that has no working handler, or whose
+    /// trigger those messages cannot fire.
     ScheduleUnserved = "schedule-unserved",
         "run oncue explain {name} to see why no handler takes the messages; then set the queue's \
-         process attribute, or set its trigger to none if applications read the queue directly";
+         process attribute, correct the attributes that this alarm names, or set its trigger to \
+         none if applications read the queue directly";
     /// Most calls to a target (an external service that handlers call) are failing, so its circuit
     /// breaker has opened. The queues that use the target are not processed meanwhile.
     CircuitOpen = "circuit-open",

@@ -104,6 +104,8 @@ pub struct Observation<'a> {
     /// Whether the `queue-failing` alarm was raised before the host restarted. This is set only for
     /// the first check after the restart.
     pub was_failing: bool,
+    /// Whether a failed message is ready for its retry, but the queue [`awaits_traffic`].
+    pub is_stranded: bool,
 }
 
 /// A record of a message that expired while it waited to be processed.
@@ -164,6 +166,7 @@ pub struct Stall {
     pub streak: Option<Streak>,
     is_failing: bool,
     is_stalled: bool,
+    is_stranded: bool,
 }
 
 impl Stall {
@@ -217,7 +220,14 @@ impl Stall {
         let expiring_since = self.expiring_since.take().filter(|_| has_missed);
         let since = was.pending_since.into_iter().chain(expiring_since).min();
         self.pending_since = is_pending.then(|| since.unwrap_or(ran));
-        let failing = self.failing(seen, ran);
+        self.note_stranded(seen);
+        let mut failing = self.failing(seen, ran);
+        if let Some(text) = failing.as_mut().filter(|_| seen.is_stranded) {
+            text.push_str(
+                "; a failed message is not retried until the trigger fires again, so lower \
+                 trigger-depth or trigger-priority, or put more messages",
+            );
+        }
         self.is_failing = failing.is_some();
         let stalled = if is_due {
             self.stalled(seen, ran)
@@ -230,6 +240,16 @@ impl Stall {
             Change::between(Alarm::QueueFailing, was.is_failing, failing),
             Change::between(Alarm::NoProgress, was.is_stalled, stalled),
         ]
+    }
+
+    /// Records whether a failed message waits for the trigger. Ends the failure if that message was
+    /// removed and the remaining messages are meant to wait.
+    fn note_stranded(&mut self, seen: &Observation<'_>) {
+        let was_stranded = std::mem::replace(&mut self.is_stranded, seen.is_stranded);
+        let is_gone = was_stranded && !seen.is_stranded && awaits_traffic(&seen.facts, seen.now);
+        if is_gone && seen.facts.counts.retrying == 0 && self.last_expiry.is_none() {
+            (self.first_failure, self.is_failing) = (None, false);
+        }
     }
 
     /// Counts a new occasion of failure. If the streak is long enough, the queue counts as having
@@ -289,7 +309,8 @@ impl Stall {
             }
         }
         // A first retry that is still running is no evidence that the queue keeps failing.
-        if !(is_raised || has_failed || is_burst || counts.retrying > 0 || has_expired) {
+        let awaits_retry = counts.retrying > 0 || seen.is_stranded;
+        if !(is_raised || has_failed || is_burst || awaits_retry || has_expired) {
             return None;
         }
         let lasted = ran.saturating_sub(*self.first_failure.get_or_insert(ran));
@@ -388,6 +409,16 @@ fn has_handler(facts: &Facts<'_>) -> bool {
 #[must_use]
 pub fn triggers_process(facts: &Facts<'_>) -> bool {
     has_handler(facts) && facts.attributes.usage != Usage::Transmission
+}
+
+/// Returns whether the queue's ready messages cannot start its handler until more messages arrive.
+#[must_use]
+pub fn awaits_traffic(facts: &Facts<'_>, now: Timestamp) -> bool {
+    let needs_depth = is_gathering(facts, now) && facts.attributes.trigger_max_wait.is_none();
+    triggers_process(facts)
+        && facts.running == 0
+        && facts.counts.counted(0) > 0
+        && (facts.counted() == 0 || needs_depth)
 }
 
 /// Returns whether a queue that [`triggers_process`] has been losing messages to expiry for long

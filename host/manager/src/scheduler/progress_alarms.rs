@@ -19,6 +19,7 @@ use super::channels::ChannelTable;
 use super::consumed::is_retry_queue;
 use super::context::Context;
 use super::dead_letter_alarms::DeadLetterAlarms;
+use super::stranded::StrandedRetries;
 use crate::queues::QueueState;
 
 /// Tracks the queues that have messages but complete none of them.
@@ -44,6 +45,7 @@ pub(crate) struct Stalls {
     recovered: BTreeSet<QueueName>,
     /// The queues that have been logged as presumed delay queues since their last success.
     presumed_delay: BTreeSet<QueueName>,
+    stranded: StrandedRetries,
 }
 
 /// The alarms that already explain why a queue's messages are not being processed. They take
@@ -78,18 +80,13 @@ impl Stalls {
         if was_stalled && has_succeeded {
             self.recovered.insert(queue.clone());
         }
+        self.observe_consumers(cx, state, has_succeeded, now);
+        // A success does not show that an earlier failed message has left the queue.
+        let is_suspect = has_failed || was_failing;
+        let is_stranded = self.stranded.check(cx, state, is_suspect, now);
         let entry = cx.catalog.queues.get(queue);
-        if let Some(entry) = entry {
-            cx.consumed.observe(entry, state);
-            if state.has_dead_letter_exchange() {
-                let is_working = has_working_consumer(cx, state, has_succeeded);
-                let is_stalled = !has_succeeded && self.by_queue.contains_key(queue);
-                cx.consumed
-                    .observe_service(entry, state, is_working, is_stalled, now);
-            }
-        }
         let Some(entry) = entry.filter(|_| !has_succeeded) else {
-            return self.end(cx, queue, now);
+            return self.end_stall(cx, queue, now);
         };
         let mut stall = self.by_queue.remove(queue).unwrap_or_default();
         if has_failed && stall.streak.is_none() {
@@ -115,6 +112,7 @@ impl Stalls {
                 && (has_missed || state.removals() == 0)
                 && !self.recovered.contains(queue),
             was_failing,
+            is_stranded,
         };
         if self.newly_expired.remove(queue) {
             cx.losses.note_expiry(queue, now);
@@ -129,6 +127,26 @@ impl Stalls {
             self.streaks.insert(queue.clone(), streak);
         }
         cx.report_alarms(queue, changes.into_iter().flatten(), now);
+    }
+
+    /// Updates the record of whether consumers read the queue.
+    fn observe_consumers(
+        &self,
+        cx: &mut Context,
+        state: &QueueState,
+        has_succeeded: bool,
+        now: Timestamp,
+    ) {
+        let Some(entry) = cx.catalog.queues.get(&state.name) else {
+            return;
+        };
+        cx.consumed.observe(entry, state);
+        if state.has_dead_letter_exchange() {
+            let is_working = has_working_consumer(cx, state, has_succeeded);
+            let is_stalled = !has_succeeded && self.by_queue.contains_key(&state.name);
+            cx.consumed
+                .observe_service(entry, state, is_working, is_stalled, now);
+        }
     }
 
     /// Returns whether no queue is tracked as stalled or failing.
@@ -239,9 +257,15 @@ impl Stalls {
         self.by_queue.get(queue)?.duration(ran)
     }
 
+    /// Forgets `queue`, and clears the alarms that report it as stalled or failing.
+    pub(super) fn end(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
+        self.stranded.forget(queue);
+        self.end_stall(cx, queue, now);
+    }
+
     /// Clears the alarms that report `queue` as stalled or failing. Called when the queue processes
     /// a message successfully or is deleted.
-    pub(super) fn end(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
+    fn end_stall(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
         self.streaks.remove(queue);
         self.expiry_runs.remove(queue);
         self.presumed_delay.remove(queue);

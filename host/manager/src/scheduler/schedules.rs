@@ -32,9 +32,11 @@ mod restored;
 pub(super) mod runs;
 mod stopped;
 mod stored;
+mod untriggered;
 
 pub use self::message::{MISSED_PROPERTY, PUT_BY, TIME_PROPERTY};
 pub(crate) use self::stored::positions;
+pub(super) use self::untriggered::untriggered_warning;
 
 /// One queue's schedule.
 #[derive(Debug)]
@@ -219,7 +221,9 @@ impl Schedules {
             .filter_map(|queue| cx.catalog.queues.get(queue))
             .filter(|entry| match cx.catalog.unserved(entry) {
                 Some(reason) => !may_pass(&cx.catalog, &reason),
-                None => entry.watch.is_raised(),
+                None => {
+                    entry.watch.is_raised() || untriggered_warning(&cx.catalog, entry).is_some()
+                }
             })
             .map(|entry| (entry.name.clone(), unserved_warning(&cx.catalog, entry)))
             .collect();

@@ -9,6 +9,7 @@ use oncue_core::trigger::HoldReason;
 
 use super::catalog::Catalog;
 use super::context::Context;
+use super::schedules::untriggered_warning;
 use crate::contract::plugin::PluginState;
 use crate::contract::status::{ConditionView, Explanation};
 use crate::queues::declared::is_retry_queue;
@@ -49,8 +50,12 @@ pub(super) fn name_quarantine(catalog: &Catalog, reason: &HoldReason, changes: &
 
 /// Returns a warning for a queue that has an explicit trigger but no runnable handler. A queue with
 /// only the default trigger gets no warning, because external consumers may read it.
+///
+/// If the handler can run, returns a warning if the queue's scheduled messages never start it.
 pub(super) fn unserved_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
-    let reason = catalog.unserved(entry)?;
+    let Some(reason) = catalog.unserved(entry) else {
+        return untriggered_warning(catalog, entry);
+    };
     // Applying the output of `export --all` makes the default trigger explicit.
     let is_for_clients = || {
         entry.attributes.trigger == TriggerType::First

@@ -13,6 +13,7 @@ mod rejections;
 mod restarts;
 mod saved_alarms;
 mod schedules;
+mod untriggered;
 
 use oncue_core::outcome::{CallEnd, Failure};
 
