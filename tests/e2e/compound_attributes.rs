@@ -53,6 +53,16 @@ fn altering_a_part_of_an_unknown_queue_reports_the_queue() {
 }
 
 #[test]
+fn a_whole_schedule_with_a_part_is_refused_with_the_fix() {
+    let home = Dirs::new();
+    let host = home.start();
+    let line = ["queue", "define", "q", "schedule=@daily", "schedule.body=x"];
+    let (code, _, said) = oncue(&host, &line);
+    assert_ne!(code, 0, "{said}");
+    assert!(said.contains("schedule.cron="), "{said}");
+}
+
+#[test]
 fn a_part_cannot_be_both_set_and_reset() {
     let home = Dirs::new();
     let host = home.start();
