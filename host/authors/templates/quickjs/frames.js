@@ -18,7 +18,9 @@ export class Frame {
   // - `place`, the file and line of an async function or `then` call in the project's own files;
   // - `isCallback`, if that place is a `then` call;
   // - `continuesIn`, the unit into which a commit or backout has carried the frame;
-  // - `isCombinator`, for `Promise.race` and the like;
+  // - `isCombinator`, for `Promise.race` and the like, and `isRace` if one operand is enough;
+  // - `isPassive`, for `catch` and promise adoption, which only pass a fulfilment on;
+  // - `hasReturned`, if a function or callback has become a relay by returning a promise;
   // - `droppable`, the number of its abort listeners and of its timers that have not fired.
 
   constructor() {
@@ -76,6 +78,27 @@ export function carryInto(number) {
 /** Returns whether `frame` is a combinator, or the callback that one has added to an operand. */
 const isCombining = (frame) => frame.isCombinator || frame.parent?.isCombinator;
 
+/** Returns whether `frame` is a function or `then` callback from outside the project's files. */
+const isForeign = (frame) =>
+  (!frame.isRelay || frame.hasReturned) && !frame.place && !frame.isPassive && !isCombining(frame);
+
+/** Returns whether `frame` waits for a timer or an abort signal. */
+const waitsForDroppable = (frame) =>
+  reachable(frame, (it) => it.sources).some((it) => it.isRelay && it.droppable > 0);
+
+/**
+ * Returns whether the code that waits for `callback` may abandon it. That applies to a package, and
+ * to a race against a timer or an abort signal if the project's code waits for the race.
+ */
+function mayBeAbandoned(callback, next) {
+  // A package that awaits an async function of the project does not excuse that function's work.
+  const waiters = reachable(callback, (it) => (it.place && !it.isCallback ? null : it.waiters))
+    .slice(1)
+    .filter((it) => it.continuesIn !== next);
+  if (waiters.some(isForeign)) return true;
+  return waiters.some((it) => it.place) && waiters.some((it) => it.isRace && waitsForDroppable(it));
+}
+
 /** Throws if a function would lose its remaining work in the commit before unit `next`. */
 export function requireAwaited(next) {
   if (suspended.size === 0) return;
@@ -83,10 +106,8 @@ export function requireAwaited(next) {
     if (frame.continuesIn === next) continue;
     const above = reachable(frame, (it) => it.waiters);
     if (above.some((it) => it.isCombinator && it.isSettled)) continue;
-    // The code that waits for a callback is checked in its place.
-    if (frame.isCallback && !above.slice(1).every(isCombining)) continue;
+    if (waitsForDroppable(frame) || (frame.isCallback && mayBeAbandoned(frame, next))) continue;
     const below = reachable(frame, (it) => it.sources);
-    if (below.some((it) => it.isRelay && it.droppable > 0)) continue;
     const problem =
       `the callback or async function at ${frame.place} is still waiting at the commit, so its ` +
       "work is not part of this unit of work; await its call, and settle what it waits for";

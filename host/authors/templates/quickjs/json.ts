@@ -63,7 +63,7 @@ function checkContents(part: object, others: Refused, refuse: (what: string) => 
   for (const [kind, what] of others) if (part instanceof kind) refuse(what);
   for (const [kind, what] of NOT_JSON) if (part instanceof kind) refuse(what);
   if (Array.isArray(part) || ArrayBuffer.isView(part)) return;
-  if (part instanceof Number || part instanceof Boolean) return;
+  if (part instanceof Boolean) return;
   const isReadable = READERS.some((it) => typeof Reflect.get(part, it) === "function");
   const isEmpty = Object.keys(part).length === 0;
   // An iterable of the handler's own class may keep its contents in ordinary fields.
@@ -88,7 +88,7 @@ export function toJson(value: unknown, others: Refused = [], keepsNumbers = fals
   };
   // The top-level value has the empty key.
   const at = (key: string) => (key === "" ? "" : ` (at "${key}")`);
-  const checked = function (this: Record<string, unknown>, key: string, part: unknown) {
+  const checked = function (this: Record<string, unknown>, key: string, part: unknown): unknown {
     if (typeof part === "bigint") return rawJSON(String(part));
     if (part === null && this[key] instanceof Date) refuse(`an invalid date${at(key)}`);
     if (typeof part === "number") {
@@ -100,7 +100,9 @@ export function toJson(value: unknown, others: Refused = [], keepsNumbers = fals
     if (typeof part === "object" && part !== null) {
       const kind: unknown = Object.getPrototypeOf(part);
       const isPlain = kind === Object.prototype || kind === Array.prototype;
-      if (!isPlain) checkContents(part, others, refuse);
+      if (isPlain) return part;
+      if (part instanceof Number) return checked.call(this, key, Number(part));
+      checkContents(part, others, refuse);
     }
     return part;
   };

@@ -91,7 +91,9 @@ export class Promise {
   // oxlint-disable-next-line no-thenable -- this is a promise
   then(onFulfilled, onRejected) {
     const { promise, resolve, reject } = withResolvers.call(speciesOf(this));
-    this.#subscribe(claimFrame(promise), () => {
+    const frame = claimFrame(promise);
+    if (typeof onFulfilled !== "function") frame.isPassive = true;
+    this.#subscribe(frame, () => {
       const isFulfilled = this.#state === "fulfilled";
       const callback = isFulfilled ? onFulfilled : onRejected;
       try {
@@ -113,9 +115,10 @@ export class Promise {
   }
 
   /** Calls one of the language's combinators, whose result waits for all of its operands. */
-  static #combine(combine) {
+  static #combine(combine, isRace = false) {
     const frame = new Frame();
     frame.isCombinator = true;
+    if (isRace) frame.isRace = true;
     let result;
     runAs(leftover, frame, () => (result = combine()));
     if (!(#frame in result) || result.#state !== "pending") frame.settle();
@@ -135,7 +138,7 @@ export class Promise {
   }
 
   static any(iterable) {
-    return Promise.#combine(() => super.any(iterable));
+    return Promise.#combine(() => super.any(iterable), true);
   }
 
   static resolve(value) {
@@ -151,7 +154,7 @@ export class Promise {
     } catch (error) {
       return this.reject(error);
     }
-    const race = Promise.#combine(() => super.race(entrants));
+    const race = Promise.#combine(() => super.race(entrants), true);
     for (const entrant of entrants.filter((it) => it instanceof Promise && it.#timer)) {
       const races = (entrant.#races ??= []);
       races.push(race);
@@ -183,8 +186,13 @@ export class Promise {
       if (value === this) throw new TypeError("a promise cannot be resolved with itself");
       const then = Object(value) === value ? value.then : undefined;
       if (typeof then === "function") {
+        if (!this.#frame.isRelay) this.#frame.hasReturned = true;
         this.#frame.isRelay = true;
-        enqueue(leftover, this.#frame, () => this.#follow(then.bind(value)));
+        const adopt = (resolve, reject) => {
+          const frame = pendingFrame(Reflect.apply(then, value, [resolve, reject]));
+          if (frame) frame.isPassive = true;
+        };
+        enqueue(leftover, this.#frame, () => this.#follow(adopt));
       } else this.#settle("fulfilled", value);
     } catch (error) {
       this.#settle("rejected", error);
