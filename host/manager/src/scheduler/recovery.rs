@@ -164,10 +164,8 @@ impl Manager {
         // After an operator accepts data loss, a queue's messages may survive without its
         // definition.
         for (queue, counts) in counts.into_values().cloned() {
-            let mut row = QueueRow::default();
-            if [QueueName::dead_letter(), QueueName::replies()].contains(&queue) {
-                row.definition = own_definition(&queue);
-            } else {
+            let row = placeholder_row(&queue);
+            if row.paused {
                 tracing::error!(%queue,
                     "a queue is paused, because its definition is missing from the store. Define \
                      the queue again, then resume it. If an AMQP client declares it with arguments \
@@ -175,7 +173,6 @@ impl Manager {
                      and list the queue's bindings with \"oncue exchange bindings\", because \
                      deletion also removes them. (2) Resume, drain and delete the queue. (3) Let \
                      the client declare the queue again. (4) Restore the bindings");
-                row.paused = true;
             }
             self.recover_queue(queue, row, None, counts);
         }
@@ -260,6 +257,25 @@ impl Manager {
     }
 }
 
+/// Returns the record that replaces the lost definition of `queue` in a salvaged backup. A host
+/// assumes the same definition when it finds none at startup.
+#[must_use]
+pub fn placeholder_record(queue: &QueueName) -> RecordChange {
+    row(RecordKind::Queue, queue.as_str(), &placeholder_row(queue))
+}
+
+/// Returns the row for a queue whose definition is lost. A system queue gets its built-in
+/// definition. Any other queue gets the default attributes and is paused.
+fn placeholder_row(queue: &QueueName) -> QueueRow {
+    let mut row = QueueRow::default();
+    if [QueueName::dead_letter(), QueueName::replies()].contains(queue) {
+        row.definition = own_definition(queue);
+    } else {
+        row.paused = true;
+    }
+    row
+}
+
 /// Returns the definition of one of the manager's system queues, such as the reply queue. A system
 /// queue starts no handler and has no practical depth limit.
 fn own_definition(queue: &QueueName) -> QueueDefinition {
@@ -279,4 +295,20 @@ fn own_definition(queue: &QueueName) -> QueueDefinition {
 
 fn valid<T, E: std::fmt::Display>(name: Result<T, E>) -> Result<T, ApiError> {
     name.map_err(|error| ApiError::new(oncue_core::code::Code::StoreCorrupt, error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_placeholder_pauses_any_queue_but_a_system_queue() {
+        let is_paused = |queue: QueueName| {
+            let value = placeholder_record(&queue).value.unwrap();
+            serde_json::from_slice::<QueueRow>(&value).unwrap().paused
+        };
+        assert!(is_paused(QueueName::new("orders").unwrap()));
+        assert!(!is_paused(QueueName::dead_letter()));
+        assert!(!is_paused(QueueName::replies()));
+    }
 }

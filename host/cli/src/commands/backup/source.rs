@@ -8,6 +8,7 @@ use oncue_core::code::Code;
 use oncue_daemon::home::{COPY, STORE, check_user, store_path};
 use oncue_daemon::host_lock::HostLock;
 use oncue_daemon::{saved_file_versions, store_ids};
+use oncue_manager::scheduler::recovery::placeholder_record;
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_store::backup::{Backup, TokenSummary};
 use oncue_store::embedded::{EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
@@ -169,10 +170,12 @@ impl<'a> Source<'a> {
             return Err(in_use());
         }
         let copy = SalvagedCopy::open(&data.join(COPY), &store_options());
-        let copy = copy.map_err(|error| match error {
+        let mut copy = copy.map_err(|error| match error {
             OpenError::InUse { .. } => in_use(),
             other => failed(other),
         })?;
+        copy.replace_lost_definitions(placeholder_record)
+            .map_err(failed)?;
         let known = match copy.loss_accepted() {
             Some(time) => format!(
                 "that a data loss was accepted with --accept-loss at {}",

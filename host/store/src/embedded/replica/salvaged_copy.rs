@@ -3,11 +3,14 @@
 //! A copy has no log, and its tables need not agree with each other. They are therefore linked into
 //! a temporary store, which is repaired. The copy itself is not changed.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 
 use super::salvaged_losses;
 use crate::cluster::Mark;
@@ -22,6 +25,7 @@ use crate::embedded::open::recovery;
 use crate::embedded::open::trees;
 use crate::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use crate::log::{HIGH_WATER_FILE, segment_name};
+use crate::{CommitError, Store as _};
 
 /// A temporary standalone store for backing up a shared store without its database.
 ///
@@ -108,6 +112,52 @@ impl SalvagedCopy {
             _scratch: scratch,
             _original: original,
         })
+    }
+
+    /// Defines each queue that has messages but has lost its definition, so that a backup can
+    /// include those messages. `placeholder` returns the record that defines such a queue, which
+    /// must pause it unless it is a system queue. Call this before reading [`Self::warnings`].
+    ///
+    /// # Errors
+    /// Fails if the temporary store cannot commit the definitions.
+    pub fn replace_lost_definitions(
+        &mut self,
+        placeholder: impl Fn(&QueueName) -> RecordChange,
+    ) -> Result<(), CommitError> {
+        let recovered = self.store.recovered();
+        let defined: HashSet<&str> = recovered
+            .records
+            .iter()
+            .filter(|(kind, _, _)| *kind == RecordKind::Queue)
+            .map(|(_, name, _)| name.as_str())
+            .collect();
+        let (mut unit, mut queues) = (Unit::default(), Vec::new());
+        for (queue, counts) in &recovered.counts {
+            if counts.depth() > 0 && !defined.contains(queue.as_str()) {
+                unit.records.push(placeholder(queue));
+                // The saved trigger state belongs to the lost definition.
+                unit.records.push(RecordChange {
+                    kind: RecordKind::Control,
+                    name: queue.as_str().to_owned(),
+                    value: None,
+                });
+                queues.push(format!("queue={queue} messages={}", counts.depth()));
+            }
+        }
+        if queues.is_empty() {
+            return Ok(());
+        }
+        let commit = self.store.commit(unit);
+        while self.store.step_committer() {}
+        commit.wait()?;
+        self.warnings.push(format!(
+            "these queues have lost their definitions. Their messages are in the backup, and the \
+             queues will be restored with default attributes and paused, except for system queues. \
+             A queue that has also lost its name is called recovered-N. After the restore, define \
+             each paused queue again, then run \"oncue resume --queue NAME\":\n  {}",
+            queues.join("\n  ")
+        ));
+        Ok(())
     }
 
     #[must_use]

@@ -12,12 +12,12 @@ use oncue_store::random::Random;
 use super::*;
 use crate::rig::{END, NOW, later, lease, queue, remove, requeue};
 
-fn begin(store: &dyn Store) -> Backup {
+pub(super) fn begin(store: &dyn Store) -> Backup {
     Backup::new(store.snapshot().unwrap().unwrap(), NOW, &Random::default())
 }
 
 /// Reads the rest of a backup and appends it to the partial `file`.
-fn finish(backup: &mut Backup, mut file: Vec<u8>) -> Vec<u8> {
+pub(super) fn finish(backup: &mut Backup, mut file: Vec<u8>) -> Vec<u8> {
     loop {
         let piece = backup.read_at(file.len() as u64).unwrap().unwrap();
         assert!(
@@ -45,7 +45,7 @@ impl Harness for Restored {
     }
 }
 
-fn restore(file: &[u8]) -> Rig {
+pub(super) fn restore(file: &[u8]) -> Rig {
     let (home, mut reader) = (new_home(), Reader::open(file).unwrap());
     EmbeddedStore::restore(home.path(), &options(), &mut reader, |_| ()).unwrap();
     Rig::new(Restored(home))

@@ -6,9 +6,10 @@ use std::path::Path;
 use oncue_core::unit_of_work::Unit;
 use oncue_store::embedded::SalvagedCopy;
 
+use super::backup::{begin, finish, restore};
 use super::files::{contents, fold};
 use super::{At, Embedded, copy, new_home, options};
-use crate::rig::{Rig, remove};
+use crate::rig::{Rig, queue, record, remove};
 
 /// Salvages the tables of the closed store in `home`, and returns the warnings. Like a copy of a
 /// shared store, the salvaged directory has no log.
@@ -67,4 +68,30 @@ fn a_damaged_copy_names_a_limited_number_of_reappeared_messages() {
     assert!(warnings.contains(&entry), "{warnings}");
     assert_eq!(warnings.matches("reappeared-message id=").count(), 100);
     assert!(warnings.contains("and 2 more"), "{warnings}");
+}
+
+#[test]
+fn messages_of_a_queue_without_a_definition_are_backed_up_and_restored() {
+    let (mut rig, home) = Embedded::rig(options());
+    let q = rig.define("q");
+    let ids = [rig.put(&q), rig.put(&q)];
+    rig.store().close();
+    fold(&home);
+    for (table, _) in contents(&home.join("tables/meta/tables")) {
+        fs::remove_file(table).unwrap();
+    }
+    let replica = new_home();
+    copy(&home.join("tables"), &replica.path().join("tables"));
+
+    let mut salvaged = SalvagedCopy::open(replica.path(), &options()).unwrap();
+    salvaged
+        .replace_lost_definitions(|name| record(name, Some("placeholder")))
+        .unwrap();
+    let warnings = salvaged.warnings().join("\n");
+    assert!(warnings.contains("recovered-0 messages=2"), "{warnings}");
+
+    let restored = restore(&finish(&mut begin(salvaged.store()), Vec::new()));
+    let found = restored.everything(&queue("recovered-0"));
+    let found: Vec<_> = found.iter().map(|it| it.message.header.id).collect();
+    assert_eq!(found, ids);
 }
