@@ -250,6 +250,7 @@ impl Manager {
         manager.stalls.resume(&manager.cx);
         manager.cx.consumed = ConsumedQueues::recover(&recovered, checkpoint.served);
         manager.take_over(&recovered, &suspects, pauses).await?;
+        manager.stalls.resume_searches(&manager.cx);
         manager.schedules.resume_alarms(&mut manager.cx);
         Ok((manager, handle, plugin_commands))
     }

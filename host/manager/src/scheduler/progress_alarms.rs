@@ -163,6 +163,14 @@ impl Stalls {
         }
     }
 
+    /// Schedules searches for messages that failed before the host restarted. Call this after the
+    /// queues have been recovered.
+    pub(crate) fn resume_searches(&mut self, cx: &Context) {
+        for entry in cx.catalog.queues.iter() {
+            self.stranded.recover(entry);
+        }
+    }
+
     /// Returns the queues that are tracked as stalled, but have since become idle or been deleted.
     /// The periodic sweep skips such queues, so the caller must update their alarms separately.
     pub(super) fn idle(&self, catalog: &Catalog) -> Vec<QueueName> {

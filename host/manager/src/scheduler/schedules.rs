@@ -43,6 +43,7 @@ pub(super) use self::untriggered::untriggered_warning;
 struct ScheduleEntry {
     cron: String,
     timetable: Timetable,
+    sample: untriggered::RunSample,
     position: Position,
     /// The next time to check whether a scheduled message is due, or `None` while one is being
     /// committed.
@@ -151,6 +152,7 @@ impl Schedules {
         let entry = ScheduleEntry {
             cron: format!("{} {}", schedule.cron, schedule.zone),
             timetable,
+            sample: untriggered::RunSample::default(),
             position,
             look: None,
             skipped_since: None,
@@ -222,10 +224,16 @@ impl Schedules {
             .filter(|entry| match cx.catalog.unserved(entry) {
                 Some(reason) => !may_pass(&cx.catalog, &reason),
                 None => {
-                    entry.watch.is_raised() || untriggered_warning(&cx.catalog, entry).is_some()
+                    entry.watch.is_raised()
+                        || untriggered_warning(&cx.catalog, self, entry).is_some()
                 }
             })
-            .map(|entry| (entry.name.clone(), unserved_warning(&cx.catalog, entry)))
+            .map(|entry| {
+                (
+                    entry.name.clone(),
+                    unserved_warning(&cx.catalog, self, entry),
+                )
+            })
             .collect();
         for (queue, warning) in judged {
             cx.set_queue_alarm(&queue, Alarm::ScheduleUnserved, warning, now);

@@ -1,29 +1,52 @@
 //! Finds failed messages that are ready for a retry, but cannot fire their queue's trigger.
 //!
-//! The message counts do not tell such a message from a new one, so the head of the queue is read.
-//! That happens only after a failure, and is repeated only when messages have left the queue.
+//! The message counts do not tell such a message from a new one, so the queue is searched, one page
+//! per check. A search happens only after a failure or a restart, and is repeated only when the
+//! message that it found is gone.
 
 use std::collections::BTreeMap;
 
 use oncue_core::alarm::progress::awaits_traffic;
+use oncue_core::definition::TriggerType;
+use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
+use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_store::Browse;
 
 use super::context::Context;
 use crate::queues::QueueState;
 
-/// The number of messages to read. A failed message is usually among the oldest on its queue.
-const MAX_READ: usize = 16;
+/// The number of messages to read per check. Reading blocks the scheduler's thread.
+const PAGE: usize = 64;
 
 /// Tracks the queues that may still hold a failed message.
 #[derive(Default)]
 pub(super) struct StrandedRetries {
-    /// Each queue's removal counter when a failed message was last found on it, if one was.
-    found_at: BTreeMap<QueueName, Option<u64>>,
+    searches: BTreeMap<QueueName, Search>,
+}
+
+/// The progress of the search for a failed message on one queue.
+#[derive(Default)]
+struct Search {
+    /// The cursor for the next page, or `None` to start at the head of the queue.
+    cursor: Option<String>,
+    /// The failed message, and the queue's removal counter when the message was last seen.
+    found: Option<(MessageId, u64)>,
+    /// The latest result. It applies until a repeated search ends, so that the alarm stays raised.
+    is_stranded: bool,
 }
 
 impl StrandedRetries {
+    /// Schedules a search of a recovered queue, if its trigger can leave ready messages waiting.
+    pub(super) fn recover(&mut self, entry: &QueueEntry) {
+        let attributes = &entry.attributes;
+        let may_wait = attributes.trigger == TriggerType::Depth || attributes.trigger_priority > 0;
+        if may_wait && entry.counts.depth() > 0 {
+            self.searches.insert(entry.name.clone(), Search::default());
+        }
+    }
+
     /// Returns whether the queue holds a failed message that only further messages can get retried.
     /// `has_failed` says whether an attempt has failed since the last check.
     pub(super) fn check(
@@ -40,38 +63,63 @@ impl StrandedRetries {
             return false;
         };
         if has_failed || entry.counts.retrying > 0 {
-            self.found_at.insert(queue.clone(), None);
+            self.searches.entry(queue.clone()).or_default().cursor = None;
         }
-        let Some(found_at) = self.found_at.get_mut(queue) else {
+        let Some(search) = self.searches.get_mut(queue) else {
             return false;
         };
         if entry.counts.retrying > 0 || !awaits_traffic(&cx.catalog.facts(entry), now) {
+            *search = Search::default();
             return false;
         }
-        let removals = Some(state.removals());
-        if *found_at == removals || has_failed_message(cx, queue, now) {
-            *found_at = removals;
-            return true;
+        if search.advance(cx, state, now) {
+            return search.is_stranded;
         }
         self.forget(queue);
         false
     }
 
     pub(super) fn forget(&mut self, queue: &QueueName) {
-        self.found_at.remove(queue);
+        self.searches.remove(queue);
     }
 }
 
-fn has_failed_message(cx: &Context, queue: &QueueName, now: Timestamp) -> bool {
-    let browse = Browse {
-        queue: queue.clone(),
-        cursor: None,
-        max: MAX_READ,
-        now,
-        ready_only: true,
-    };
-    cx.shared.store.browse(&browse).is_ok_and(|page| {
-        let mut messages = page.messages.iter();
-        messages.any(|it| it.message.attempts.backout_count > 0)
-    })
+impl Search {
+    /// Reads at most one page. Returns false if the search has ended without a failed message.
+    fn advance(&mut self, cx: &Context, state: &QueueState, now: Timestamp) -> bool {
+        let (store, removals) = (&cx.shared.store, state.removals());
+        if let Some((id, seen_at)) = self.found.take()
+            && (seen_at == removals || matches!(store.find(&state.name, id), Ok(Some(_))))
+        {
+            self.found = Some((id, removals));
+            return true;
+        }
+        let browse = Browse {
+            queue: state.name.clone(),
+            cursor: self.cursor.take(),
+            max: PAGE,
+            now,
+            ready_only: true,
+        };
+        let Ok(page) = store.browse(&browse) else {
+            // An error does not show that the message is gone, so the next check starts again.
+            return true;
+        };
+        let mut messages = page.messages.iter().map(|it| &it.message);
+        if let Some(failed) = messages.find(|it| has_failed_here(it)) {
+            self.found = Some((failed.header.id, removals));
+            self.is_stranded = true;
+            return true;
+        }
+        self.cursor = page.next;
+        self.cursor.is_some()
+    }
+}
+
+/// Returns whether an attempt has failed on the message's current queue. A dead letter arrives with
+/// the failed attempts from its previous queue.
+fn has_failed_here(message: &Message) -> bool {
+    let failures = message.attempts.backout_count;
+    let on_arrival = message.dead_letter.as_ref().map_or(0, |it| it.attempts);
+    failures > 0 && failures != on_arrival
 }

@@ -9,7 +9,7 @@ use oncue_core::trigger::HoldReason;
 
 use super::catalog::Catalog;
 use super::context::Context;
-use super::schedules::untriggered_warning;
+use super::schedules::{Schedules, untriggered_warning};
 use crate::contract::plugin::PluginState;
 use crate::contract::status::{ConditionView, Explanation};
 use crate::queues::declared::is_retry_queue;
@@ -52,9 +52,13 @@ pub(super) fn name_quarantine(catalog: &Catalog, reason: &HoldReason, changes: &
 /// only the default trigger gets no warning, because external consumers may read it.
 ///
 /// If the handler can run, returns a warning if the queue's scheduled messages never start it.
-pub(super) fn unserved_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
+pub(super) fn unserved_warning(
+    catalog: &Catalog,
+    schedules: &Schedules,
+    entry: &QueueEntry,
+) -> Option<String> {
     let Some(reason) = catalog.unserved(entry) else {
-        return untriggered_warning(catalog, entry);
+        return untriggered_warning(catalog, schedules, entry);
     };
     // Applying the output of `export --all` makes the default trigger explicit.
     let is_for_clients = || {

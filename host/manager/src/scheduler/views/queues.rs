@@ -90,7 +90,7 @@ impl Manager {
         let queue_state = self.shared.queue_state(&entry.name);
         let oldest = self.shared.store.oldest(&entry.name, 0);
         let catalog = &self.cx.catalog;
-        let unserved = unserved_warning(catalog, entry);
+        let unserved = unserved_warning(catalog, &self.schedules, entry);
         let unserved_reason = unserved.as_ref().and_then(|_| catalog.unserved(entry));
         let declaration = queue_state.as_ref().and_then(|it| it.declaration());
         // Messages are meant to leave a retry queue or a buffer without being processed.

@@ -1,5 +1,7 @@
 //! Outages in which scheduled or failed messages cannot fire their queue's trigger.
 
+use oncue_manager::ManagerConfig;
+
 use super::{STEPS, check_outage, fail_all, pass, served};
 use crate::rig::Rig;
 use crate::values::{Pairs, retry};
@@ -64,4 +66,69 @@ fn a_new_message_that_waits_for_the_trigger_after_a_failure_raises_no_alarm() {
     rig.put("q", "new");
     pass(&mut rig, STEPS, &mut |_| {});
     assert!(rig.alarm("queue-failing").is_none());
+}
+
+#[test]
+fn the_times_of_a_schedule_decide_whether_it_reaches_the_trigger_depth() {
+    let cases = [
+        ("0 */6 * * *", "3h", true),
+        ("0 */6 * * *", "13h", false),
+        ("0,30 2 * * *", "3h", true),
+        ("0 2 * * MON", "3d", true),
+        ("0 9-11 * * *", "3h", false),
+        ("* * * * *", "3h", false),
+    ];
+    for (cron, expiry, is_raised) in cases {
+        let (depth, expiry) = (("trigger-depth", "3"), ("default-expiry", expiry));
+        let mut rig = served(&[("schedule", cron), DEPTH, depth, expiry]);
+        pass(&mut rig, 2, &mut |_| {});
+        let alarm = rig.alarm("schedule-unserved");
+        assert_eq!(alarm.is_some(), is_raised, "{cron} {expiry:?}");
+    }
+}
+
+#[test]
+fn a_retry_behind_many_waiting_messages_raises_an_alarm() {
+    let mut rig = served(&[]);
+    rig.put("q", "m");
+    fail_all(&mut rig, retry);
+    rig.define("q", &[("trigger-priority", "9"), ("default-priority", "8")]);
+    for _ in 0..150 {
+        rig.put("q", "new");
+    }
+    pass(&mut rig, STEPS, &mut |_| {});
+    assert!(rig.alarm("queue-failing").is_some());
+}
+
+#[test]
+fn a_restart_before_the_alarm_does_not_hide_a_retry_below_the_trigger_depth() {
+    for has_failed in [true, false] {
+        let attributes = [DEPTH, ("trigger-depth", "1")];
+        let mut rig = served(&attributes);
+        if has_failed {
+            rig.put("q", "m");
+            fail_all(&mut rig, retry);
+        }
+        rig.define("q", &[("trigger-depth", "3")]);
+        rig.put("q", "new");
+        pass(&mut rig, 4, &mut |_| {});
+        assert!(rig.alarm("queue-failing").is_none());
+        let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        rig.plugin("q", &[], &[("q", &attributes)]);
+        pass(&mut rig, STEPS, &mut |_| {});
+        assert_eq!(rig.alarm("queue-failing").is_some(), has_failed);
+    }
+}
+
+#[test]
+fn a_dead_letter_that_waits_for_the_trigger_depth_is_not_a_retry() {
+    let mut rig = Rig::new();
+    rig.plugin("failed", &[], &[("failed", &[DEPTH])]);
+    rig.plugin("q", &[], &[("q", &[("backout-queue", "failed")])]);
+    rig.put("q", "m");
+    fail_all(&mut rig, super::reject);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.plugin("failed", &[], &[("failed", &[DEPTH])]);
+    pass(&mut rig, STEPS, &mut |_| {});
+    assert!(!rig.queue("failed").alarms.contains(&"queue-failing"));
 }
