@@ -25,7 +25,7 @@ const READ_BYTES: usize = 16 * 1024 * 1024;
 /// The snapshot's last log entry and the next one both record its checksum, and one match is
 /// enough. Pruning keeps both. If the log has neither entry, there are two valid cases. A restored
 /// snapshot has number 1 and the checksum of its parts. Otherwise log rows were deleted, and the
-/// lease must show that the log once reached the snapshot. In both cases, the position that
+/// lease must show that the log once reached the snapshot. In every case, the position that
 /// [`PUBLISH`] recorded for this snapshot must match. Older versions recorded none.
 macro_rules! base_is_confirmed {
     () => {
@@ -36,12 +36,11 @@ macro_rules! base_is_confirmed {
                         CASE log.number WHEN base.number THEN log.checksum ELSE log.previous END)
                     FROM log
                     WHERE log.number IN (base.number, least(base.number, 9223372036854775806) + 1)),
-                ((base.number = 1 AND base.checksum = base.parts_checksum)
-                    OR base.number BETWEEN 1 AND (SELECT acknowledged FROM lease))
-                AND NOT EXISTS (SELECT FROM documents WHERE documents.name = 'base-position'
-                    AND split_part(encode(body, 'escape'), ' ', 1) = base.id::text
-                    AND encode(body, 'escape') <>
-                        concat_ws(' ', base.id, base.number, base.checksum))
+                (base.number = 1 AND base.checksum = base.parts_checksum)
+                    OR base.number BETWEEN 1 AND (SELECT acknowledged FROM lease)
+            ) AND NOT EXISTS (SELECT FROM documents WHERE documents.name = 'base-position'
+                AND split_part(encode(body, 'escape'), ' ', 1) = base.id::text
+                AND encode(body, 'escape') <> concat_ws(' ', base.id, base.number, base.checksum)
             ) END"
     };
 }

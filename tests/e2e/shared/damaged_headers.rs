@@ -16,6 +16,7 @@ fn a_host_with_a_copy_takes_over_and_replaces_a_damaged_snapshot_header() {
         "number = number + 1000000",
         "number = 9223372036854775807, checksum = 0",
         "number = -1",
+        "(number, checksum) = (SELECT number, checksum FROM oncue.log ORDER BY 1 DESC LIMIT 1)",
         "parts = 0, parts_checksum = 0",
     ] {
         let database = Database::start();
