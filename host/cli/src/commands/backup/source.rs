@@ -190,8 +190,8 @@ impl<'a> Source<'a> {
              to restore as follows:\n  \
              1. Run this command on every host, and on each host's \"previous\" directory, which \
              holds an earlier copy.\n  \
-             2. Rule out backups with 0 queues, and any copy with a warning that its replication \
-             ended when commits were lost.\n  \
+             2. Rule out backups with 0 queues. If any host has served since commits were lost, \
+             also rule out each copy with a warning that its replication ended at that loss.\n  \
              3. Prefer the latest --accept-loss time. Only those copies can have the commits made \
              since then.\n  \
              4. Among those, choose the copy with the highest log entry number. More messages do \
