@@ -52,6 +52,11 @@ pub struct Task {
     /// The gradual rollout that sends some of this task's messages to a new plugin version, if any.
     /// Set before the task starts.
     pub(crate) rollout: OnceLock<Arc<Rollout>>,
+    /// Whether the running handler call uses the rollout's new version.
+    pub(super) runs_next_version: AtomicBool,
+    /// Whether a request was refused because another plugin version sent it with different content.
+    /// A rollout clears this before it calls the current version.
+    pub(super) has_request_conflict: AtomicBool,
     pub(super) signals: Signals,
     pub(super) memory: MemoryAccount,
     pub(super) notes: Notes,
@@ -94,6 +99,8 @@ impl Task {
             met_lapse: AtomicBool::new(false),
             target: OnceLock::new(),
             rollout: OnceLock::new(),
+            runs_next_version: AtomicBool::new(false),
+            has_request_conflict: AtomicBool::new(false),
             signals: Signals::default(),
             memory: MemoryAccount::new(spec.attributes.memory),
             notes: Notes::default(),

@@ -50,6 +50,7 @@ mod remote;
 mod repeats;
 mod replay;
 mod replies;
+mod request_versions;
 mod requests;
 mod retention;
 mod rig;

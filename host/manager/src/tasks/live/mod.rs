@@ -14,6 +14,7 @@ pub(super) mod pipeline;
 pub(super) mod polling;
 mod recording;
 mod request_keys;
+mod request_retries;
 mod requests;
 mod rollout;
 pub(super) mod session;

@@ -9,7 +9,8 @@
 //! retried. The digest therefore also identifies those messages and the request's content. If both
 //! differ, the stored request may be about another message, so the new request gets its own key.
 //! If only the content differs, the request counts as a retry, because a second request could
-//! repeat an effect such as a payment.
+//! repeat an effect such as a payment. Such a retry gets the original reply only if the same plugin
+//! version sent the original request. Otherwise it is refused.
 
 use oncue_core::message::MessageId;
 use oncue_core::unit_of_work::DOUBTFUL_DIGEST;
@@ -22,7 +23,7 @@ use crate::tasks::open_unit::OpenUnit;
 
 /// A SHA-256 hash truncated to six bytes, used to recognize a retry of a handler's request/reply
 /// call. Six bytes are enough because only one handler's requests are compared with each other.
-type ShortHash = [u8; 6];
+pub(super) type ShortHash = [u8; 6];
 
 fn shorten(hash: &[u8]) -> ShortHash {
     std::array::from_fn(|index| hash[index])
@@ -72,6 +73,8 @@ pub(super) struct Requester<'a> {
     pub(super) gets: ShortHash,
     /// A hash of the request's body and headers (see [`content_hash`]).
     pub(super) content: ShortHash,
+    /// The digest of the plugin version that makes the request.
+    pub(super) version: &'a str,
 }
 
 impl Requester<'_> {
@@ -92,13 +95,15 @@ impl Requester<'_> {
     ///
     /// Each byte range holds one truncated hash:
     ///
-    /// - `0..10`: the process name.
+    /// - `0..6`: the process name.
+    /// - `6..10`: the plugin version.
     /// - `10..16`: the ids of the messages fetched before the request.
     /// - `16..26`: the queue name.
     /// - `26..32`: the request's content.
     pub(super) fn digest(&self) -> [u8; 32] {
         // The two names keep the positions that they have in the legacy digest.
         let mut digest = self.handler_digest();
+        digest[6..10].copy_from_slice(&Sha256::digest(self.version.as_bytes())[..4]);
         digest[10..16].copy_from_slice(&self.gets);
         digest[26..].copy_from_slice(&self.content);
         digest
@@ -117,7 +122,22 @@ impl Requester<'_> {
     /// hashes of the handler's process name and queue name, and a match on either is enough.
     pub(super) fn is_own(&self, stored: &[u8; 32]) -> bool {
         let own = self.digest();
-        stored[..10] == own[..10] || stored[16..26] == own[16..26]
+        stored[..6] == own[..6] || stored[16..26] == own[16..26]
+    }
+
+    /// Returns whether the request digest `stored` was created by this plugin version. Returns
+    /// false for a digest that was stored without a version.
+    pub(super) fn is_same_version(&self, stored: &[u8; 32]) -> bool {
+        stored[6..10] == self.digest()[6..10]
+    }
+
+    /// Returns whether the earlier request `known` has different content, and may have been sent by
+    /// another plugin version. Its reply then cannot be assumed to answer this request.
+    pub(super) fn conflicts_with(&self, known: &KnownKey) -> bool {
+        let is_same_version = known
+            .body_digest
+            .is_some_and(|it| self.is_same_version(&it));
+        self.has_changed(known) && !is_same_version && !is_doubtful(known)
     }
 
     /// Returns whether this request's body or headers differ from those of an earlier request.
@@ -175,13 +195,23 @@ impl Requester<'_> {
 }
 
 /// Checks a request against `known`, the record that its idempotency key already has. Fails if a
-/// repair has marked the key as doubtful, and logs a warning if the request has changed.
+/// repair has marked the key as doubtful, or if another plugin version sent different content. Logs
+/// a warning if the same version did.
 pub(super) fn check_earlier(requester: &Requester<'_>, known: &KnownKey) -> Result<(), PortError> {
     if is_doubtful(known) {
         return Err(PortError::Cut(format!(
             "the handler's request to another queue is refused because it could be a duplicate. A \
              repair of the store may have lost the earlier request {id}. Discard the handler's \
              message if that request took effect, and otherwise resend it [duplicate-key]",
+            id = known.id
+        )));
+    }
+    if requester.conflicts_with(known) {
+        return Err(PortError::Cut(format!(
+            "the handler's request to another queue is refused because another version of the \
+             plugin already sent request {id} for this message, with different content. Check \
+             what that request did. Then discard the message, or run `oncue message resend` on it \
+             to send all its requests anew. A redrive does not help [request-changed]",
             id = known.id
         )));
     }
@@ -219,6 +249,7 @@ mod tests {
             queue,
             gets: [1; 6],
             content: [1; 6],
+            version: "1",
         }
     }
 
@@ -258,6 +289,27 @@ mod tests {
             let look_up = |key: &str| Ok((key == stored).then_some(KnownKey { id, body_digest }));
             let (key, known) = requester.key("7/1", look_up).expect("a key");
             assert_eq!((key.as_str(), known.is_some()), expected, "{body_digest:?}");
+        }
+    }
+
+    #[test]
+    fn a_changed_request_is_refused_unless_the_same_version_sent_the_original() {
+        let id = "0".repeat(24).parse().expect("an id");
+        let mut without_version = attempt(1, 2);
+        let legacy = requester("charge", "orders").handler_digest();
+        without_version[..10].copy_from_slice(&legacy[..10]);
+        for (version, body_digest, is_accepted) in [
+            ("1", Some(attempt(1, 2)), true),
+            ("2", Some(attempt(1, 1)), true),
+            ("2", Some(attempt(1, 2)), false),
+            ("1", Some(without_version), false),
+            ("2", Some(legacy), true),
+            ("2", None, true),
+        ] {
+            let mut retry = requester("charge", "orders");
+            retry.version = version;
+            let checked = check_earlier(&retry, &KnownKey { id, body_digest });
+            assert_eq!(checked.is_ok(), is_accepted, "{version} {body_digest:?}");
         }
     }
 

@@ -19,6 +19,7 @@ use oncue_store::{CommitError, Select};
 use tokio::sync::oneshot;
 
 use super::request_keys::{self, Requester};
+use super::request_retries::warn_of_second_request;
 use super::session::LiveSession;
 use crate::contract::port::{MAX_WAIT, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
@@ -133,7 +134,7 @@ impl LiveSession {
     /// - [`PortError::Cancelled`] if the replying handler cannot start until this task ends.
     /// - [`PortError::Cancelled`] if a queue that this handler uses is moving to another manager.
     /// - [`PortError::Cut`] if the request could be a duplicate, because an earlier attempt is too
-    ///   old to deduplicate.
+    ///   old to deduplicate, or if another plugin version sent it with different content.
     pub(super) async fn request_live(
         &self,
         request: PutRequest,
@@ -262,12 +263,9 @@ impl LiveSession {
         let (mut put, sending) =
             self.build_put(&unit, route, request, Some(tagger), || self.next_put_id())?;
         let name = self.next_request_name(&mut unit);
-        let requester = Requester {
-            process: self.spec.process.as_str(),
-            queue: self.spec.queue.as_str(),
-            gets: request_keys::gets_hash(&unit),
-            content,
-        };
+        let requester = self.requester(&unit, content);
+        let (input, is_first) = (unit.input, unit.requests == 1);
+        drop(unit);
         // Moving a queue changes its route, but a key stays on the queue that accepted the put.
         let (shared, target) = (&self.shared, route.target().local());
         let has_home = shared.homes.is_used() && shared.has_home(&target);
@@ -276,10 +274,10 @@ impl LiveSession {
             false => shared.store.key(&put.queue, &route.key(key), shared.now()),
         })?;
         if let Some(known) = &known {
-            request_keys::check_earlier(&requester, known)?;
+            self.check_retry(&requester, known, input)?;
         }
-        let mark = match unit.input {
-            Some(input) if known.is_none() => self.check_mark(input, &requester)?,
+        let mark = match input {
+            Some(input) if known.is_none() => self.check_mark(input, &requester, is_first)?,
             _ => None,
         };
         let is_untagged = known.as_ref().is_some_and(|it| it.body_digest.is_none());
@@ -338,6 +336,7 @@ impl LiveSession {
         &self,
         input: MessageId,
         requester: &Requester<'_>,
+        is_first: bool,
     ) -> Result<Option<StateWrite>, PortError> {
         let mark = RequestMark::read(&*self.shared.store, input)?;
         let now = self.shared.now();
@@ -346,7 +345,12 @@ impl LiveSession {
                 let until = now.after(REQUEST_KEY_LIFE);
                 Ok(Some(mark.add(&requester.digest(), until)))
             }
-            Some(until) if now < until => Ok(None),
+            Some(until) if now < until => {
+                if is_first {
+                    warn_of_second_request(requester, &mark, input);
+                }
+                Ok(None)
+            }
             Some(_) => Err(PortError::Cut(format!(
                 "the handler's request to another queue is refused because it could be a \
                  duplicate. The handler first sent a request for message {input} more than seven \

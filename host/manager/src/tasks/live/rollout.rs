@@ -44,7 +44,9 @@ impl Rollout {
             if let Some(trace) = &mut session.unit.lock().trace {
                 trace.ran_version(&self.next.digest);
             }
+            session.runs_next_version.store(true, Ordering::Relaxed);
             let (report, micros) = timed_call(session, handler, delivered).await;
+            session.runs_next_version.store(false, Ordering::Relaxed);
             if report.end == CallEnd::Ok {
                 self.status.lock().tally.next.add(true, report.fuel, micros);
                 let remark = || format!("by {}", self.name());
@@ -72,11 +74,13 @@ impl Rollout {
             failure = Some(outcome);
         }
         handler.choose(Side::Current);
+        session.has_request_conflict.store(false, Ordering::Relaxed);
         let (report, micros) = timed_call(session, handler, delivered).await;
         let is_ok = report.end == CallEnd::Ok;
         let mut status = self.status.lock();
         match failure {
-            Some(outcome) if is_ok => {
+            // A conflict means that the next version's request made the current version fail.
+            Some(outcome) if is_ok || session.has_request_conflict.load(Ordering::Relaxed) => {
                 let task = session.spec.id;
                 status.tally.regressed(ticket, Regression { task, outcome });
                 status.judge();

@@ -1,0 +1,71 @@
+//! A request that is retried by another version of the plugin.
+
+use std::sync::Arc;
+
+use oncue_core::outcome::CallEnd;
+use oncue_core::rollout::Side;
+use oncue_manager::contract::port::PortError;
+use oncue_manager::contract::task::{CallReport, Delivered, TaskCost};
+use oncue_manager::tasks::{Handler, TaskSession, drain};
+
+use crate::rig::Rig;
+use crate::rollouts::roll_out;
+use crate::values::{plain, report, trapped};
+
+/// A handler that sends one request. The next version always fails afterwards.
+struct Charges {
+    session: Arc<TaskSession>,
+    side: Side,
+    next_body: &'static str,
+    refusals: Vec<String>,
+}
+
+impl Handler for Charges {
+    async fn call(&mut self, _: &Arc<Delivered>) -> CallReport {
+        let body = match self.side {
+            Side::Next => self.next_body,
+            Side::Current => "charge 10",
+        };
+        match self.session.request(plain("out", body), 1).await {
+            Err(PortError::Cut(reason)) => self.refusals.push(reason),
+            _ if self.side == Side::Current => return report(CallEnd::Ok),
+            _ => {}
+        }
+        report(trapped())
+    }
+
+    fn choose(&mut self, side: Side) -> bool {
+        self.side = side;
+        true
+    }
+}
+
+#[test]
+fn the_fallback_version_is_refused_only_if_its_request_differs() {
+    for (next_body, refused) in [("charge 10", 0), ("charge 1000", 1)] {
+        let mut rig = Rig::new();
+        roll_out(&mut rig, &[("rollout.share", "100")]);
+        rig.put("in", "order");
+        let session = rig.next_task();
+        let mut handler = Charges {
+            session: Arc::clone(&session),
+            side: Side::Current,
+            next_body,
+            refusals: Vec::new(),
+        };
+        rig.ask(drain::drain(&session, &mut handler));
+        session.finish(TaskCost::default());
+        rig.settle();
+        assert_eq!(handler.refusals.len(), refused, "{next_body}");
+        for reason in &handler.refusals {
+            assert!(reason.ends_with("[request-changed]"), "{reason}");
+        }
+        assert_eq!(rig.bodies("out"), [next_body]);
+        assert_eq!(rig.bodies("oncue.dead-letter").len(), refused);
+
+        let handle = rig.handle.clone();
+        let plugins = rig.ask(handle.plugins().list(None, usize::MAX));
+        let rollout = plugins.expect("plugins").remove(0).rollout;
+        assert_eq!(rollout.expect("a rollout").regressions, 1);
+    }
+}
