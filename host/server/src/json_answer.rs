@@ -2,6 +2,7 @@
 //! and count against a memory pool until the client has read them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Extension;
 use axum::http::{HeaderValue, header};
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use oncue_api_types::MessageJson;
 use oncue_core::message::{Body, Message};
 use oncue_core::message_limits::metadata_bytes;
+use oncue_core::time::Timestamp;
 use oncue_manager::contract::failures::LastFailure;
 use oncue_service::Session;
 use oncue_service::operations::Contents;
@@ -48,6 +50,8 @@ pub struct JsonAnswer {
     messages: Vec<(MessageJson, Option<Body>)>,
     /// The total size of the messages' properties and dead-letter records, in bytes.
     metadata: u64,
+    /// The time at which the first lease expires, in the response to a get.
+    leased_until: Option<Timestamp>,
 }
 
 impl JsonAnswer {
@@ -56,10 +60,12 @@ impl JsonAnswer {
         messages: impl IntoIterator<Item = (&'a Message, MessageContext<'a>)>,
     ) -> Self {
         let (mut left, mut metadata) = (MAX_JSON_BODIES, 0);
+        let mut leased_until = None;
         let messages = messages.into_iter().map(|(message, context)| {
             let body = (message.body.len() <= left).then(|| message.body.clone());
             left -= body.as_ref().map_or(0, Body::len);
             metadata += metadata_bytes(message);
+            leased_until = leased_until.or(context.lease.map(|(_, until)| until));
             (to_json(message, context), body)
         });
         let messages = messages.collect();
@@ -67,6 +73,7 @@ impl JsonAnswer {
             shape,
             messages,
             metadata,
+            leased_until,
         }
     }
 
@@ -114,6 +121,7 @@ impl JsonAnswer {
                 .bounds
                 .body_wait
                 .saturating_mul(WAIT_FACTOR);
+            let wait = self.within_lease(session, wait);
             share.grow(size, size, wait).await?;
         }
         let json = self.encode(session).await?;
@@ -137,10 +145,19 @@ impl JsonAnswer {
         if self.size() <= IN_PLACE && self.bodies().all(|body| matches!(body, Body::Whole(_))) {
             return self.write(&contents);
         }
+        let wait = self.within_lease(session, session.limits().bounds.thread_wait);
         session
             .limits()
-            .on_a_thread(session.holder(), move || self.write(&contents))
+            .on_a_thread_within(session.holder(), wait, move || self.write(&contents))
             .await?
+    }
+
+    /// Limits `wait` to half of the remaining lease time. A refused get must release its messages
+    /// before their leases expire, because an expired lease counts as a failed attempt.
+    fn within_lease(&self, session: &Session, wait: Duration) -> Duration {
+        self.leased_until.map_or(wait, |until| {
+            wait.min(Duration::from_millis(until.since(session.now()) / 2))
+        })
     }
 
     fn bodies(&self) -> impl Iterator<Item = &Body> {

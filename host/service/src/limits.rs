@@ -108,8 +108,22 @@ impl Limits {
         holder: Holder,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
+        self.on_a_thread_within(holder, self.bounds.thread_wait, work)
+            .await
+    }
+
+    /// Runs `work` as [`Self::on_a_thread`] does, but waits at most `wait` for a free thread.
+    ///
+    /// # Errors
+    /// Returns `too-many-requests` if no thread became free in time.
+    pub async fn on_a_thread_within<T: Send + 'static>(
+        &self,
+        holder: Holder,
+        wait: Duration,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
         let mut permit = self.threads.share(holder);
-        permit.grow(1, 1, self.bounds.thread_wait).await?;
+        permit.grow(1, 1, wait).await?;
         run_blocking(move || {
             // The thread holds the permit, because it goes on when the caller disconnects.
             let _permit = permit;
