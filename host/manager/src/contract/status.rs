@@ -87,6 +87,8 @@ pub struct QueueFilter {
     pub offset: usize,
     /// The maximum number of queues to return, or `None` for no limit.
     pub max: Option<usize>,
+    /// Ends the page once the bodies and properties of its schedules total this many bytes.
+    pub max_schedule_bytes: Option<usize>,
 }
 
 /// The sort key for a list of queues. Ties are sorted by name.

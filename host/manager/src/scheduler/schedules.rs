@@ -34,6 +34,7 @@ mod stopped;
 mod stored;
 mod untriggered;
 
+pub(crate) use self::message::message_faults;
 pub use self::message::{MISSED_PROPERTY, PUT_BY, TIME_PROPERTY};
 pub(crate) use self::stored::positions;
 pub(super) use self::untriggered::untriggered_warning;

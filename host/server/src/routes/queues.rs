@@ -23,6 +23,9 @@ use crate::wire::page::Paging;
 const ASCENDING: &str = "ascending";
 const DESCENDING: &str = "descending";
 
+/// The total size of scheduled messages at which a page of queues ends, in bytes.
+const MAX_SCHEDULE_BYTES: usize = 1 << 20;
+
 pub(super) fn routes() -> Routes {
     Routes::default()
         .api(Operation::ListQueues, routes!(list_queues))
@@ -132,6 +135,7 @@ async fn list_queues(session: Session, query: Query) -> RouteResult<Json<Value>>
         descending: asked.is_descending(),
         after: asked.page.after(&list, read_place)?,
         max: Some(asked.page.max),
+        max_schedule_bytes: Some(MAX_SCHEDULE_BYTES),
         ..QueueFilter::default()
     };
     let found = session.queues().list(filter).await?;

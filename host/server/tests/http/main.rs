@@ -53,6 +53,7 @@ mod sessions;
 mod settlements;
 mod shares;
 mod sight;
+mod size_limits;
 mod state;
 mod targets;
 mod tasks;

@@ -1,6 +1,7 @@
 //! Builds the message that one run of a schedule puts.
 
 use bytes::Bytes;
+use oncue_core::definition::Fault;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::schedule::{DueTime, Schedule, Timetable};
 use oncue_core::time::Millis;
@@ -25,6 +26,35 @@ pub const MISSED_PROPERTY: &str = "oncue-schedule-missed";
 /// a duplicate if the put is retried after a commit with an unknown result.
 const KEY_WINDOW: Millis = 86_400_000;
 
+/// Returns the options of a run's put, including the properties that the scheduler adds.
+fn put_options(schedule: &Schedule, time: String, missed: Option<String>) -> PutOptions {
+    // Earlier releases accepted these names in a schedule, so they are dropped, not refused.
+    let reserved = [TIME_PROPERTY, MISSED_PROPERTY];
+    let is_reserved = |name: &str| reserved.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let own = schedule.properties.iter();
+    let own = own.filter(|(name, _)| !is_reserved(name));
+    let mut properties: Vec<_> = own.map(|(n, v)| (n.clone(), v.clone())).collect();
+    properties.push((TIME_PROPERTY.to_owned(), time));
+    properties.extend(missed.map(|count| (MISSED_PROPERTY.to_owned(), count)));
+    PutOptions {
+        content_type: schedule.content_type.clone(),
+        properties,
+        ..PutOptions::default()
+    }
+}
+
+/// Returns the validation errors that a put of the schedule's message would get. The properties
+/// that the scheduler adds are counted at their largest size.
+pub(crate) fn message_faults(schedule: &Schedule) -> Vec<Fault> {
+    let time = "2000-01-01T00:00:00.000+00:00".to_owned();
+    let options = put_options(schedule, time, Some(u64::MAX.to_string()));
+    let mut faults = crate::contract::put::faults(&options);
+    for fault in &mut faults {
+        fault.path.insert(0, "schedule".to_owned());
+    }
+    faults
+}
+
 pub(super) fn scheduled_put(
     shared: &ManagerState,
     entry: &QueueEntry,
@@ -33,24 +63,11 @@ pub(super) fn scheduled_put(
     due: DueTime,
 ) -> Result<Put, ApiError> {
     let (queue, attributes, now) = (&entry.name, &entry.attributes, shared.now());
-    // Earlier releases accepted these names in a schedule, so they are dropped, not refused.
-    let reserved = [TIME_PROPERTY, MISSED_PROPERTY];
-    let is_reserved = |name: &str| reserved.iter().any(|it| it.eq_ignore_ascii_case(name));
-    let own = schedule.properties.iter();
-    let own = own.filter(|(name, _)| !is_reserved(name));
-    let mut properties: Vec<_> = own.map(|(n, v)| (n.clone(), v.clone())).collect();
-    properties.push((TIME_PROPERTY.to_owned(), timetable.written(due.at)));
-    if due.missed > 0 {
-        properties.push((MISSED_PROPERTY.to_owned(), due.missed.to_string()));
-    }
+    let missed = (due.missed > 0).then(|| due.missed.to_string());
     let request = PutRequest {
         queue: queue.clone(),
         body: Bytes::from(schedule.body.clone()),
-        options: PutOptions {
-            content_type: schedule.content_type.clone(),
-            properties,
-            ..PutOptions::default()
-        },
+        options: put_options(schedule, timetable.written(due.at), missed),
     };
     let id = shared.store.next_id();
     let mut put =

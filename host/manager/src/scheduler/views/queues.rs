@@ -21,6 +21,21 @@ use crate::scheduler::main_loop::Manager;
 use crate::scheduler::overridden_trigger::overridden_trigger_warning;
 use crate::scheduler::unserved::unserved_warning;
 
+/// Returns how many of `queues` belong on a page that ends once their scheduled messages total
+/// `limit` bytes. The queue that reaches the limit is included, so that paging always advances.
+fn count_within(queues: &[(u64, &QueueEntry)], limit: usize) -> usize {
+    let mut bytes = 0;
+    let last = queues.iter().position(|(_, entry)| {
+        if let Some(schedule) = &entry.attributes.schedule {
+            let properties = schedule.properties.iter();
+            let lengths = properties.map(|(name, value)| name.len() + value.len());
+            bytes += schedule.body.len() + lengths.sum::<usize>();
+        }
+        bytes >= limit
+    });
+    last.map_or(queues.len(), |last| last + 1)
+}
+
 impl Manager {
     /// Returns the view of a queue.
     pub(in crate::scheduler) fn queue_view(
@@ -71,6 +86,9 @@ impl Manager {
         let first = first.saturating_add(filter.offset).min(found.len());
         let max = filter.max.unwrap_or(usize::MAX);
         let last = first.saturating_add(max).min(found.len());
+        let last = filter.max_schedule_bytes.map_or(last, |limit| {
+            first + count_within(&found[first..last], limit)
+        });
         let part = &found[first..last];
         let next = part.last().filter(|_| last < found.len());
         QueuePage {
