@@ -99,8 +99,9 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
     if let Some(unchecked) = unchecked {
         context.screen.warn_incomplete(&format!(
             "{letters} may duplicate messages that are still on the host. The duplicate check was \
-             incomplete, because your token lacks the browse right on some queues, or because a \
-             copy may have another id, for example after an import or a queue move. {advice}",
+             incomplete, because your token or that of an earlier import lacks the browse right on \
+             some queues, or because a copy may have another id, for example after an import or a \
+             queue move. {advice}",
             letters = number_of(unchecked, "imported dead letter")
         ));
     }

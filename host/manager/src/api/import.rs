@@ -15,6 +15,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use sha2::{Digest as _, Sha256};
 
 use super::carried_records::{has_key, log_imported_keys, remove_imported_keys};
+use super::earlier_imports::EarlierImports;
 use super::handle::DeadLetters;
 use super::resend::resend_target;
 use crate::contract::error::ApiError;
@@ -28,6 +29,9 @@ use crate::queues::declared::{RedriveRoom, is_retry_queue};
 
 /// How long an imported message's idempotency key is kept (one year), in milliseconds.
 const REMEMBERED: Millis = 366 * 24 * 3_600_000;
+
+/// Separates the label from the caller's name in the keys of a caller who may not browse the queue.
+const BY: &str = ":by:";
 
 /// A dead letter from an export file. Its timestamps are wall-clock times.
 #[derive(Clone, Debug)]
@@ -93,12 +97,13 @@ impl DeadLetters<'_> {
         self.shared.check_home(queue, &state.attributes.load())?;
         // A key contains the body's digest, so a caller who may not browse gets keys of its own.
         let label = match &putter {
-            Some(putter) if !browsable.has(queue) => &format!("{label}:by:{putter}"),
+            Some(putter) if !browsable.has(queue) => &format!("{label}{BY}{putter}"),
             _ => label,
         };
         let mut counts = Imported::default();
         let (mut puts, mut new, mut first_ids) = (Vec::new(), Vec::new(), Vec::new());
         let (backout_queues, mut is_unchecked) = (self.backout_queues(), Vec::new());
+        let mut earlier = EarlierImports::default();
         for mut letter in letters {
             self.check_belongs_on(&state, &letter)?;
             let places = self.possible_holders(&letter.record.queue, &backout_queues);
@@ -111,6 +116,7 @@ impl DeadLetters<'_> {
             } else {
                 self.check_no_second_commit(&state.name, &letter)?;
                 is_unchecked.push(self.may_have_other_id(&places, &letter));
+                earlier.add(letter.key(label) + BY, places);
                 let mut options = std::mem::take(&mut letter.options);
                 first_ids.push(FirstId::of(letter.id, &options.properties));
                 let properties = &mut options.properties;
@@ -124,6 +130,7 @@ impl DeadLetters<'_> {
             }
             self.handle.give_way().await?;
         }
+        earlier.mark(self, browsable, &mut is_unchecked).await?;
         self.check_import_room(&state, &new, label)?;
         let keyed = Vec::from_iter(new.iter().map(ExportedLetter::keyed_queue));
         let mut new = new.into_iter().zip(first_ids);
@@ -137,13 +144,8 @@ impl DeadLetters<'_> {
         let repeated = answers.iter().filter(|answer| answer.repeated).count() as u64;
         counts.repeated += repeated;
         counts.imported = answers.len() as u64 - repeated;
-        // The count must not reveal whether a hidden queue has dead letters.
-        let unchecked = answers
-            .iter()
-            .zip(is_unchecked)
-            .filter(|(answer, is_unchecked)| {
-                !answer.repeated && (*is_unchecked || !browsable.is_unrestricted())
-            });
+        let outcomes = answers.iter().zip(is_unchecked);
+        let unchecked = outcomes.filter(|(answer, is_unchecked)| !answer.repeated && *is_unchecked);
         counts.unchecked = unchecked.count() as u64;
         Ok(counts)
     }

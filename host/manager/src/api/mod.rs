@@ -15,6 +15,7 @@ mod databases;
 mod dead_letter_counts;
 mod dead_letters;
 mod declared;
+mod earlier_imports;
 mod exchanges;
 mod failures;
 mod handle;

@@ -45,6 +45,7 @@ mod pending_imports;
 mod pressure;
 mod property_headers;
 mod repairs;
+mod repeated_imports;
 mod resend_keys;
 mod schedules;
 mod schema;
