@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use oncue_core::message::{MessageId, Sequence};
 
 use super::doubts::Doubts;
+use super::names::QueueNames;
 use super::scan::{self, INDEXES, Origins};
 use super::{doubtful_keys, reappeared};
 use crate::StoreError;
@@ -158,6 +159,7 @@ struct LossScan<'a> {
     engine: &'a Engine,
     view: View,
     queues: BTreeMap<QueueNo, QueueRow>,
+    names: QueueNames,
     /// The sorted sequence numbers of the intact messages.
     intact: Vec<u64>,
     origins: Origins,
@@ -177,6 +179,7 @@ pub(crate) fn find_losses(
     let mut found = LossScan {
         engine,
         queues: scan::read_queues(engine, &view)?,
+        names: QueueNames::read(engine, &view)?,
         view,
         intact: Vec::new(),
         origins: Origins::default(),
@@ -197,7 +200,7 @@ pub(crate) fn find_losses(
         let lines = [UNLISTED_LOSSES.to_owned()];
         archive.report(&lines).map_err(WriteFault::from)?;
     }
-    let name = |number| found.queue_name(number);
+    let name = |number| found.names.of(number);
     reappeared::list(engine, &found.view, &found.intact, name, suspects, archive)?;
     Ok(found.losses)
 }
@@ -282,11 +285,6 @@ impl LossScan<'_> {
         Ok(())
     }
 
-    fn queue_name(&self, number: QueueNo) -> String {
-        let row = self.queues.get(&number);
-        row.map_or_else(|| format!("recovered-{number}"), |row| row.name.clone())
-    }
-
     /// Looks up the message groups of the unrecoverable messages. Returns a map from sequence
     /// number to group name, for those that the group index still lists.
     fn find_groups(&self) -> Result<BTreeMap<u64, String>, StoreError> {
@@ -333,7 +331,7 @@ impl LossScan<'_> {
                 line += &format!(" probably={}", MessageId { origin, sequence });
             }
             if let Some(queue) = queue {
-                line += &format!(" queue={}", self.queue_name(*queue));
+                line += &format!(" queue={}", self.names.of(*queue));
             }
             if let Some(group) = groups.get(&sequence) {
                 line += &format!(" group={}", serde_json::Value::from(group.as_str()));
@@ -378,7 +376,7 @@ impl LossScan<'_> {
                 }
             };
             let text = layout::split_dedup(key).map_or("", |(_, text)| text);
-            let (queue, text) = (self.queue_name(number), serde_json::Value::from(text));
+            let (queue, text) = (self.names.of(number), serde_json::Value::from(text));
             entries.push(format!("{kind} id={id} queue={queue} key={text}"));
         };
         let keys = scan::tagged(layout::DEDUP_KEY);

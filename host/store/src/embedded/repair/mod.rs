@@ -3,6 +3,7 @@
 mod doubtful_keys;
 mod doubts;
 pub(super) mod losses;
+mod names;
 pub(super) mod reappeared;
 pub(super) mod rebuild;
 mod scan;

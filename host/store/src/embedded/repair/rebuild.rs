@@ -14,6 +14,7 @@ use oncue_core::queue::Counts;
 use oncue_core::unit_of_work::RecordKind;
 
 use super::losses::{self, Losses, SuspectKeyspaces};
+use super::names::QueueNames;
 use super::{scan, states};
 use crate::StoreError;
 use crate::embedded::batch::groups::GroupWork;
@@ -56,6 +57,7 @@ struct Rebuild<'a> {
     places: Vec<(u64, QueueNo)>,
     progress: ProgressRow,
     queues: BTreeMap<QueueNo, QueueRow>,
+    names: QueueNames,
     counts_by_group: HashMap<Key, GroupCountsRow>,
 }
 
@@ -78,11 +80,12 @@ pub(crate) fn rebuild(
     engine.flush(Extent::All, u64::MAX)?;
     let view = engine.snapshot();
     let mut queues = scan::read_queues(engine, &view)?;
-    rename_duplicates(&mut queues);
+    let names = QueueNames::read(engine, &view)?;
     let mut depths = BTreeMap::new();
     for (number, row) in &mut queues {
         depths.insert(*number, std::mem::take(&mut row.counts).depth());
         row.cursors.clear();
+        row.name = names.of(*number);
     }
     let mut places = Vec::new();
     scan::scan_entries(engine, &view, Space::Place, |queue, sequence| {
@@ -96,6 +99,7 @@ pub(crate) fn rebuild(
         places,
         progress,
         queues,
+        names,
         counts_by_group: HashMap::new(),
     };
     for space in DERIVED {
@@ -150,17 +154,6 @@ fn empty_queue(name: String) -> QueueRow {
         name,
         counts: Counts::default(),
         cursors: Vec::new(),
-    }
-}
-
-/// Renames the older of two queues with the same name to `recovered-N`. Such duplicates arise if a
-/// queue's deletion was lost and the name was reused.
-fn rename_duplicates(queues: &mut BTreeMap<QueueNo, QueueRow>) {
-    let mut names = BTreeSet::new();
-    for (number, row) in queues.iter_mut().rev() {
-        if !names.insert(row.name.clone()) {
-            row.name = format!("recovered-{number}");
-        }
     }
 }
 
@@ -269,7 +262,7 @@ impl Rebuild<'_> {
         };
         self.queues
             .entry(queue)
-            .or_insert_with(|| empty_queue(format!("recovered-{queue}")));
+            .or_insert_with(|| empty_queue(self.names.of(queue)));
         let dead_record = layout::dead_letter(sequence);
         let dead = match self.engine.get(view, Space::Place, &dead_record) {
             Err(StoreError::Corrupt(_)) => false,

@@ -11,6 +11,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Wait;
 
 use super::losses::{self, RECOVERED_STATE, SuspectKeyspaces};
+use super::names::QueueNames;
 use super::scan;
 use crate::StoreError;
 use crate::embedded::directory::archive::Archive;
@@ -39,7 +40,7 @@ pub(super) fn recover(
     archive: &Archive,
 ) -> Result<Vec<Change>, StoreError> {
     let view = engine.view();
-    let queues = scan::read_queues(engine, &view)?;
+    let names = QueueNames::read(engine, &view)?;
     let mut salvaged: BTreeMap<(u64, QueueNo), PlaceRow> = BTreeMap::new();
     let places = scan::tagged(layout::PLACE);
     scan::scan_rows(engine, &view, Space::Place, places, |key, row| {
@@ -68,11 +69,7 @@ pub(super) fn recover(
         let key = layout::place(state.queue, info.priority, sequence);
         let row = encode(Space::Place, &key, &state.row);
         changes.push(((Space::Place, key.into()), Some(row)));
-        let (id, queue) = (body.header.id, queues.get(&state.queue));
-        let name = queue.map_or_else(
-            || format!("recovered-{}", state.queue),
-            |it| it.name.clone(),
-        );
+        let (id, name) = (body.header.id, names.of(state.queue));
         entries.push(format!("{RECOVERED_STATE} id={id} queue={name}"));
     }
     losses::record(archive, entries)?;

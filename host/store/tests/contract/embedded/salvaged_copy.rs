@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use oncue_core::unit_of_work::Unit;
+use oncue_store::Store as _;
 use oncue_store::embedded::SalvagedCopy;
 
 use super::backup::{begin, finish, restore};
@@ -94,4 +95,34 @@ fn messages_of_a_queue_without_a_definition_are_backed_up_and_restored() {
     let found = restored.everything(&queue("recovered-0"));
     let found: Vec<_> = found.iter().map(|it| it.message.header.id).collect();
     assert_eq!(found, ids);
+}
+
+#[test]
+fn a_queue_whose_name_is_lost_does_not_take_the_name_of_another_queue() {
+    let (mut rig, home) = Embedded::rig(options());
+    let existing = rig.define("recovered-1");
+    rig.put(&existing);
+    rig.store().close();
+    fold(&home);
+    let (earlier, tree) = (new_home(), home.join("tables/meta"));
+    copy(&tree, earlier.path());
+
+    let mut rig = Rig::new(At(home.to_path_buf(), options()));
+    let lost = rig.define("lost");
+    rig.put(&lost);
+    rig.put(&lost);
+    rig.store().close();
+    fold(&home);
+    fs::remove_dir_all(&tree).unwrap();
+    copy(earlier.path(), &tree);
+    let replica = new_home();
+    copy(&home.join("tables"), &replica.path().join("tables"));
+
+    let salvaged = SalvagedCopy::open(replica.path(), &options()).unwrap();
+    let counts = salvaged.store().recovered().counts;
+    let found: Vec<_> = counts
+        .iter()
+        .map(|(name, counts)| (name.as_str(), counts.depth()))
+        .collect();
+    assert_eq!(found, [("recovered-1", 1), ("recovered-1-2", 2)]);
 }
