@@ -27,9 +27,10 @@ pub enum StoreError {
     BadCursor,
     /// Stored data is corrupt.
     #[error(
-        "the store is damaged: {0}. If a get failed, repeating it may return readable messages. To \
-         recover, stop the host (which loses non-persistent messages). Then restore a backup \
-         (which undoes all later puts and gets), or keep the readable messages by \
+        "the store is damaged: {0}. If a get failed, repeating it may return readable messages. A \
+         host with a shared store rebuilds its damaged copy by itself and needs no repair. To \
+         recover a local store, stop the host (which loses non-persistent messages). Then restore \
+         a backup (which undoes all later puts and gets), or keep the readable messages by \
          running: oncue repair --accept-loss --data-dir DIR [store-corrupt]"
     )]
     Corrupt(String),
