@@ -21,7 +21,8 @@ use super::inheritance::Inheritance;
 use super::interrupted_tasks::record_interrupted_tasks;
 use super::main_loop::Manager;
 use super::rows::{
-    HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, delete_row, find, read, row,
+    HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, delete_row, find, is_placeholder,
+    marked_as_placeholder, read, row,
 };
 use super::staged::Staged;
 use super::upgrade::notice_upgrade;
@@ -126,6 +127,7 @@ impl Manager {
         let mut rows: HashMap<&[u8], QueueRow> = HashMap::new();
         for (kind, name, bytes) in &recovered.records {
             match kind {
+                RecordKind::Queue if is_placeholder(bytes) => {}
                 RecordKind::Queue => {
                     let row = match rows.get(bytes.as_ref()) {
                         Some(row) => row.clone(),
@@ -258,10 +260,10 @@ impl Manager {
 }
 
 /// Returns the record that replaces the lost definition of `queue` in a salvaged backup. A host
-/// assumes the same definition when it finds none at startup.
+/// that finds this record at startup treats the queue as undefined.
 #[must_use]
 pub fn placeholder_record(queue: &QueueName) -> RecordChange {
-    row(RecordKind::Queue, queue.as_str(), &placeholder_row(queue))
+    marked_as_placeholder(queue, placeholder_row(queue))
 }
 
 /// Returns the row for a queue whose definition is lost. A system queue gets its built-in

@@ -25,6 +25,31 @@ pub(crate) struct QueueRow {
     pub(crate) paused: bool,
 }
 
+/// The record that stands in for a lost queue definition in a salvaged backup. A host treats the
+/// record as absent, and overwrites it when it next saves the queue.
+#[derive(Serialize)]
+struct PlaceholderRow {
+    /// Must be the first field, because [`is_placeholder`] checks only the start of a record.
+    placeholder: bool,
+    definition: QueueDefinition,
+    paused: bool,
+}
+
+/// Returns the change that stores `value` as a stand-in for the lost definition of queue `name`.
+pub(crate) fn marked_as_placeholder(name: &QueueName, value: QueueRow) -> RecordChange {
+    let value = PlaceholderRow {
+        placeholder: true,
+        definition: value.definition,
+        paused: value.paused,
+    };
+    row(RecordKind::Queue, name.as_str(), &value)
+}
+
+/// Returns whether a queue's stored `record` only stands in for a lost definition.
+pub(crate) fn is_placeholder(record: &[u8]) -> bool {
+    record.starts_with(br#"{"placeholder":true"#)
+}
+
 /// The durable form of a process definition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ProcessRow {

@@ -16,7 +16,7 @@ use crate::queues::ManagerState;
 use crate::queues::declared::GuardedRuns;
 use crate::scheduler::alarms::Subject;
 use crate::scheduler::context::Context;
-use crate::scheduler::rows::{delete_row, find, row};
+use crate::scheduler::rows::{delete_row, find, is_placeholder, row};
 
 /// The name of the host record that holds the [`GuardedRuns`].
 const GUARDED_RUNS_ROW: &str = "guarded-runs";
@@ -38,7 +38,8 @@ pub(super) fn recover(shared: &ManagerState, recovered: &Recovered) {
     let is_unchecked = find(recovered, RecordKind::Host, UNCHECKED_REPAIR_ROW).is_some();
     let mut queues = recovered.counts.iter().map(|(queue, _)| queue.as_str());
     let has_placeholder = queues.any(|queue| {
-        queue.starts_with("recovered-") && find(recovered, RecordKind::Queue, queue).is_none()
+        queue.starts_with("recovered-")
+            && find(recovered, RecordKind::Queue, queue).is_none_or(is_placeholder)
     });
     if is_unchecked || has_placeholder {
         let declared = &shared.declared;

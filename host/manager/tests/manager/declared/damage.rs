@@ -10,6 +10,7 @@ use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::GetRequest;
 use oncue_manager::contract::declared::{Connection, DeleteIf};
+use oncue_manager::scheduler::recovery::placeholder_record;
 use oncue_store::Store as _;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::tables::{LsmTables, Rows as _, Space, Tables as _};
@@ -147,6 +148,29 @@ fn possibly_outdated_limits_and_lifetimes_destroy_no_message() {
     let mut kept = rig.bodies("oncue.dead-letter");
     kept.sort();
     assert_eq!(kept, ["defined", "ttl"]);
+}
+
+#[test]
+fn a_restored_placeholder_counts_as_an_undefined_queue() {
+    let home = tempfile::tempdir().expect("a directory");
+    {
+        let (mut rig, store) = start(home.path());
+        declare(&mut rig, "short", &[("x-max-length", Integer(1))]);
+        rig.define("recovered-9-2", &[("trigger", "none")]);
+        let commit = store.commit(Unit {
+            records: vec![placeholder_record(&name("recovered-9-2"))],
+            ..Unit::default()
+        });
+        commit.wait().expect("committed");
+        store.close();
+    }
+    let (mut rig, _store) = start(home.path());
+    for _ in 0..3 {
+        rig.put("short", "short");
+    }
+    rig.advance(1_000);
+    rig.put("short", "short");
+    assert_eq!(rig.bodies("short").len(), 4);
 }
 
 #[test]
