@@ -71,8 +71,9 @@ alarms! {
          backout queue, give that queue's name to --from";
     /// Every recent attempt to process a message from the queue has failed.
     QueueFailing = "queue-failing",
-        "see the errors (oncue browse {name}) and fix their cause; to retry at once, run oncue \
-         queue retry {name}";
+        "see the errors (oncue browse {name}) and fix their cause; to end the retry delays, run \
+         oncue queue retry {name}. A failed message below trigger-depth or trigger-priority still \
+         waits for the trigger, so lower that attribute to retry it";
     /// The queue has waiting or in-flight messages but completes none, and no other alarm explains
     /// why.
     NoProgress = "no-progress",

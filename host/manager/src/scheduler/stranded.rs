@@ -15,6 +15,7 @@ use oncue_core::time::Timestamp;
 use oncue_store::Browse;
 
 use super::context::Context;
+use crate::contract::original_put::IMPORTED_FROM;
 use crate::queues::QueueState;
 
 /// The number of messages to read per check. Reading blocks the scheduler's thread.
@@ -35,6 +36,8 @@ struct Search {
     found: Option<(MessageId, u64)>,
     /// The latest result. It applies until a repeated search ends, so that the alarm stays raised.
     is_stranded: bool,
+    /// Whether a failure was seen on the queue. A restart alone also starts a search.
+    is_suspect: bool,
 }
 
 impl StrandedRetries {
@@ -63,13 +66,14 @@ impl StrandedRetries {
             return false;
         };
         if has_failed || entry.counts.retrying > 0 {
-            self.searches.entry(queue.clone()).or_default().cursor = None;
+            let search = self.searches.entry(queue.clone()).or_default();
+            (search.cursor, search.is_suspect) = (None, true);
         }
         let Some(search) = self.searches.get_mut(queue) else {
             return false;
         };
         if entry.counts.retrying > 0 || !awaits_traffic(&cx.catalog.facts(entry), now) {
-            *search = Search::default();
+            (search.cursor, search.found, search.is_stranded) = (None, None, false);
             return false;
         }
         if search.advance(cx, state, now) {
@@ -88,6 +92,7 @@ impl Search {
     /// Reads at most one page. Returns false if the search has ended without a failed message.
     fn advance(&mut self, cx: &Context, state: &QueueState, now: Timestamp) -> bool {
         let (store, removals) = (&cx.shared.store, state.removals());
+        let is_suspect = self.is_suspect;
         if let Some((id, seen_at)) = self.found.take()
             && (seen_at == removals || matches!(store.find(&state.name, id), Ok(Some(_))))
         {
@@ -106,7 +111,7 @@ impl Search {
             return true;
         };
         let mut messages = page.messages.iter().map(|it| &it.message);
-        if let Some(failed) = messages.find(|it| has_failed_here(it)) {
+        if let Some(failed) = messages.find(|it| has_failed_here(cx, &state.name, it, is_suspect)) {
             self.found = Some((failed.header.id, removals));
             self.is_stranded = true;
             return true;
@@ -116,10 +121,26 @@ impl Search {
     }
 }
 
-/// Returns whether an attempt has failed on the message's current queue. A dead letter arrives with
-/// the failed attempts from its previous queue.
-fn has_failed_here(message: &Message) -> bool {
+/// Returns whether an attempt may have failed on `queue`, which holds the message.
+///
+/// A dead letter arrives on a backout queue with the failed attempts from its previous queue. An
+/// import or a redrive resets that count but may keep the record, so equal counts prove nothing.
+fn has_failed_here(cx: &Context, queue: &QueueName, message: &Message, is_suspect: bool) -> bool {
     let failures = message.attempts.backout_count;
-    let on_arrival = message.dead_letter.as_ref().map_or(0, |it| it.attempts);
-    failures > 0 && failures != on_arrival
+    if failures == 0 {
+        return false;
+    }
+    let Some(record) = &message.dead_letter else {
+        return true;
+    };
+    // Only an import or a redrive takes a dead letter to the queue that its record names.
+    if failures != record.attempts || cx.shared.localized(&record.queue) == *queue {
+        return true;
+    }
+    if let Some(last) = cx.shared.failing.last_errors.of(message.header.id) {
+        return last.queue == *queue;
+    }
+    // A restart loses the last errors, so any sign of a failure or of a reset count is enough.
+    let mut properties = message.header.properties.iter();
+    is_suspect || properties.any(|(name, _)| name == IMPORTED_FROM)
 }

@@ -1,10 +1,13 @@
 //! Outages in which scheduled or failed messages cannot fire their queue's trigger.
 
 use oncue_manager::ManagerConfig;
+use oncue_manager::api::{DeadLetterFilter, ExportedLetter};
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::status::VisibleQueues;
 
 use super::{STEPS, check_outage, fail_all, pass, served};
 use crate::rig::Rig;
-use crate::values::{Pairs, retry};
+use crate::values::{Pairs, name, retry};
 
 const DEPTH: (&str, &str) = ("trigger", "depth");
 const NIGHTLY: (&str, &str) = ("schedule", "0 2 * * *");
@@ -131,4 +134,54 @@ fn a_dead_letter_that_waits_for_the_trigger_depth_is_not_a_retry() {
     rig.plugin("failed", &[], &[("failed", &[DEPTH])]);
     pass(&mut rig, STEPS, &mut |_| {});
     assert!(!rig.queue("failed").alarms.contains(&"queue-failing"));
+}
+
+/// Fails the only message on `queue` once, and leaves it below the trigger depth.
+fn strand(rig: &mut Rig, queue: &str) {
+    rig.settle();
+    fail_all(rig, retry);
+    rig.define(queue, &[DEPTH, ("trigger-depth", "3")]);
+    let message = rig.browse(queue).remove(0).message;
+    let record = message.dead_letter.expect("a record");
+    assert_eq!((message.attempts.backout_count, record.attempts), (1, 1));
+    pass(rig, STEPS, &mut |_| {});
+}
+
+#[test]
+fn an_imported_dead_letter_that_fails_as_often_as_before_raises_an_alarm() {
+    let mut rig = served(&[]);
+    rig.put("q", "m");
+    fail_all(&mut rig, super::reject);
+    let message = rig.browse("oncue.dead-letter").remove(0).message;
+    let letter = ExportedLetter {
+        id: "1".repeat(24).parse().expect("an id"),
+        body: "imported".into(),
+        options: PutOptions::default(),
+        put_time: None,
+        expires: None,
+        hop_count: 0,
+        record: (*message.dead_letter.expect("a record")).clone(),
+    };
+    let (handle, queue, all) = (rig.handle.clone(), name("q"), VisibleQueues::default());
+    let letters = handle.dead_letters();
+    let import = letters.import(&queue, vec![letter], "", None, &all);
+    assert_eq!(rig.ask(import).expect("an import").imported, 1);
+    strand(&mut rig, "q");
+    assert!(rig.queue("q").alarms.contains(&"queue-failing"));
+}
+
+#[test]
+fn a_dead_letter_that_fails_again_after_a_redrive_to_a_backout_queue_raises_an_alarm() {
+    let mut rig = Rig::new();
+    rig.plugin("failed", &[], &[("failed", &[])]);
+    rig.plugin("q", &[], &[("q", &[("backout-queue", "failed")])]);
+    rig.put("q", "m");
+    fail_all(&mut rig, super::reject);
+    assert_eq!(rig.depth("oncue.dead-letter"), 1);
+    let (handle, holder) = (rig.handle.clone(), name("oncue.dead-letter"));
+    let filter = DeadLetterFilter::default();
+    rig.ask(handle.dead_letters().redrive(&holder, &filter))
+        .unwrap();
+    strand(&mut rig, "failed");
+    assert!(rig.queue("failed").alarms.contains(&"queue-failing"));
 }
