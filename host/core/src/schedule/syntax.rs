@@ -113,7 +113,8 @@ fn is_item(field: &str, item: &str) -> bool {
 fn is_range(item: &str, names: &[&str]) -> bool {
     let (range, step) = item.split_once('/').unwrap_or((item, "1"));
     let is_value = |value: &str| is_number(value) || names.contains(&value);
-    is_number(step) && (matches!(range, "*" | "?") || range.splitn(2, '-').all(is_value))
+    // `?/2` is not `*/2`, because only a leading `*` makes both day fields apply together.
+    is_number(step) && (range == "*" || item == "?" || range.splitn(2, '-').all(is_value))
 }
 
 fn is_number(text: &str) -> bool {

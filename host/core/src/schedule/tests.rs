@@ -386,6 +386,7 @@ fn items_that_the_parser_misreads_are_found() {
     for (text, item) in [
         ("0 0 1W15 * *", "1W15"),
         ("0 0 LW2 * *", "LW2"),
+        ("0 0 ?/2 * MON", "?/2"),
         ("0 0 1 * L", "L"),
         ("0 0 * * MON,L", "L"),
         ("0 0 * * 5#2L", "5#2L"),
