@@ -1,4 +1,4 @@
-//! A request that is retried by another version of the plugin.
+//! A request that is retried by another version of the plugin, or with other settings.
 
 use std::sync::Arc;
 
@@ -68,4 +68,44 @@ fn the_fallback_version_is_refused_only_if_its_request_differs() {
         let rollout = plugins.expect("plugins").remove(0).rollout;
         assert_eq!(rollout.expect("a rollout").regressions, 1);
     }
+}
+
+#[test]
+fn a_changed_request_is_refused_after_a_change_of_the_settings_that_a_handler_can_read() {
+    for (setting, body, is_refused) in [
+        (("config.currency", "EUR"), "charge EUR", true),
+        (("grants.environment.CURRENCY", "EUR"), "charge EUR", true),
+        (("user-data", "EUR"), "charge EUR", true),
+        (("environment-data", "EUR"), "charge EUR", true),
+        (("config.currency", "EUR"), "charge USD", false),
+        (("description", "Charges"), "charge EUR", false),
+    ] {
+        let mut rig = Rig::new();
+        rig.define("out", &[]);
+        let grant = ("grants.put", "out");
+        rig.plugin("p", &[grant], &[("in", &[])]);
+        rig.put("in", "order");
+        assert!(!is_request_refused(&mut rig, "charge USD"));
+        rig.plugin("p", &[grant, setting], &[("in", &[])]);
+        rig.advance(60_000);
+        let refused = is_request_refused(&mut rig, body);
+        assert_eq!(refused, is_refused, "{setting:?} {body}");
+        assert_eq!(rig.bodies("out"), ["charge USD"]);
+    }
+}
+
+/// Runs one failing attempt that sends `body`, and returns whether the request was refused.
+fn is_request_refused(rig: &mut Rig, body: &'static str) -> bool {
+    let session = rig.next_task();
+    let mut handler = Charges {
+        session: Arc::clone(&session),
+        side: Side::Next,
+        next_body: body,
+        refusals: Vec::new(),
+    };
+    rig.ask(drain::drain(&session, &mut handler));
+    session.finish(TaskCost::default());
+    rig.settle();
+    let mut refusals = handler.refusals.iter();
+    refusals.any(|reason| reason.ends_with("[request-changed]"))
 }

@@ -10,7 +10,7 @@
 //! differ, the stored request may be about another message, so the new request gets its own key.
 //! If only the content differs, the request counts as a retry, because a second request could
 //! repeat an effect such as a payment. Such a retry gets the original reply only if the same plugin
-//! version sent the original request. Otherwise it is refused.
+//! version sent the original request, with the same settings. Otherwise it is refused.
 
 use oncue_core::message::MessageId;
 use oncue_core::unit_of_work::DOUBTFUL_DIGEST;
@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::contract::port::{PortError, PutRequest};
 use crate::contract::put::REQUEST_KEY_PREFIX;
+use crate::contract::task::TaskSpec;
 use crate::tasks::open_unit::OpenUnit;
 
 /// A SHA-256 hash truncated to six bytes, used to recognize a retry of a handler's request/reply
@@ -55,6 +56,24 @@ pub(super) fn content_hash(request: &PutRequest) -> ShortHash {
     shorten(&hash.finalize())
 }
 
+/// Hashes the settings that a handler can read, and may therefore copy into a request.
+///
+/// Secrets contribute only their names, because a stored hash could confirm a guess of a value.
+pub(super) fn settings_hash(spec: &TaskSpec) -> ShortHash {
+    let process = &spec.attributes;
+    let settings = (
+        &process.config,
+        &process.grants.environment,
+        &process.grants.secrets,
+        &process.environment_data,
+        &process.user_data,
+        &process.path,
+        &spec.trigger.trigger_data,
+    );
+    let json = serde_json::to_vec(&settings).expect("settings are plain data");
+    shorten(&Sha256::digest(json))
+}
+
 /// Returns whether a repair has marked the key `known`, because its message may have been lost. The
 /// mark replaces the digest, so the key no longer shows which handler used it.
 fn is_doubtful(known: &KnownKey) -> bool {
@@ -75,6 +94,8 @@ pub(super) struct Requester<'a> {
     pub(super) content: ShortHash,
     /// The digest of the plugin version that makes the request.
     pub(super) version: &'a str,
+    /// A hash of the handler's settings (see [`settings_hash`]). They are part of its version.
+    pub(super) settings: ShortHash,
 }
 
 impl Requester<'_> {
@@ -96,14 +117,17 @@ impl Requester<'_> {
     /// Each byte range holds one truncated hash:
     ///
     /// - `0..6`: the process name.
-    /// - `6..10`: the plugin version.
+    /// - `6..10`: the plugin version and the handler's settings.
     /// - `10..16`: the ids of the messages fetched before the request.
     /// - `16..26`: the queue name.
     /// - `26..32`: the request's content.
     pub(super) fn digest(&self) -> [u8; 32] {
         // The two names keep the positions that they have in the legacy digest.
         let mut digest = self.handler_digest();
-        digest[6..10].copy_from_slice(&Sha256::digest(self.version.as_bytes())[..4]);
+        let mut version = Sha256::new();
+        version.update(self.version.as_bytes());
+        version.update(self.settings);
+        digest[6..10].copy_from_slice(&version.finalize()[..4]);
         digest[10..16].copy_from_slice(&self.gets);
         digest[26..].copy_from_slice(&self.content);
         digest
@@ -125,8 +149,8 @@ impl Requester<'_> {
         stored[..6] == own[..6] || stored[16..26] == own[16..26]
     }
 
-    /// Returns whether the request digest `stored` was created by this plugin version. Returns
-    /// false for a digest that was stored without a version.
+    /// Returns whether the request digest `stored` was created by this plugin version with these
+    /// settings. Returns false for a digest that was stored without a version.
     pub(super) fn is_same_version(&self, stored: &[u8; 32]) -> bool {
         stored[6..10] == self.digest()[6..10]
     }
@@ -208,9 +232,10 @@ pub(super) fn check_earlier(requester: &Requester<'_>, known: &KnownKey) -> Resu
     }
     if requester.conflicts_with(known) {
         return Err(PortError::Cut(format!(
-            "the handler's request to another queue is refused because another version of the \
-             plugin already sent request {id} for this message, with different content. Check \
-             what that request did. Then discard the message, or run `oncue message resend` on it \
+            "the handler's request to another queue is refused because request {id} was already \
+             sent for this message with different content, and the plugin's version or settings \
+             (such as config) have changed since. Check what that request did. \
+             Then discard the message, or run `oncue message resend` on it \
              to send all its requests anew. A redrive does not help [request-changed]",
             id = known.id
         )));
@@ -250,6 +275,7 @@ mod tests {
             gets: [1; 6],
             content: [1; 6],
             version: "1",
+            settings: [1; 6],
         }
     }
 

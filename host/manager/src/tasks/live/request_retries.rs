@@ -24,6 +24,7 @@ impl LiveSession {
             gets: request_keys::gets_hash(unit),
             content,
             version: &version.digest,
+            settings: request_keys::settings_hash(&self.spec),
         }
     }
 
@@ -65,9 +66,9 @@ pub(super) fn warn_of_second_request(
     if mark.first_expiry(is_other).is_some() {
         tracing::warn!(
             process = requester.process,
-            "another version of the plugin already sent a request for message {input}. This \
-             version's request goes to a different queue or concerns other messages, so it is sent \
-             too. Check whether both requests took effect"
+            "the plugin already sent a request for message {input}, with another version or other \
+             settings. The new request goes to a different queue or concerns other messages, so it \
+             is sent too. Check whether both requests took effect"
         );
     }
 }
