@@ -83,7 +83,8 @@ alarms! {
     AlarmsUndelivered = "alarms-undelivered",
         "check the queue that receives alarms (oncue queue show {name}), then enable puts on it, \
          drain it, or raise its max-message-length. If its home is another queue manager, define a \
-         channel to that manager";
+         channel to that manager. If its messages do not fire its trigger, lower trigger-priority \
+         or set trigger-max-wait";
     /// A scheduled put was refused.
     ScheduleRefused = "schedule-refused",
         "enable puts on the queue, or drain the queue; the host retries the refused put until the \

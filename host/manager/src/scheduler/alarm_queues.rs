@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use oncue_core::alarm::outbox::{Notice, Outbox};
+use oncue_core::alarm::progress::awaits_traffic;
 use oncue_core::alarm::{Alarm, Change};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::format_duration;
@@ -66,6 +67,8 @@ pub(crate) struct Receiver {
     blocked_since: Option<Timestamp>,
     /// The time since which no channel has led to the queue's home on another queue manager.
     unroutable_since: Option<Timestamp>,
+    /// The time since which the queue's messages have been unable to fire its trigger.
+    untriggered_since: Option<Timestamp>,
     /// Whether an alarm (`alarms-undelivered`) is reporting that notifications cannot be put on
     /// this queue.
     pub(super) is_reported: bool,
@@ -107,6 +110,7 @@ impl AlarmQueues {
             not_before: now,
             blocked_since: None,
             unroutable_since: None,
+            untriggered_since: None,
             is_reported: false,
         };
         self.by_name.insert(name, receiver);
@@ -200,7 +204,7 @@ fn could_cause(catalog: &Catalog, receiver: &QueueName, alarm: &AlarmView) -> bo
 }
 
 impl Receiver {
-    pub(super) fn check(&mut self, shared: &ManagerState, now: Timestamp) -> Option<Change> {
+    pub(super) fn check(&mut self, catalog: &Catalog, now: Timestamp) -> Option<Change> {
         if self.outbox.waiting() > 0 || self.under_way.is_some() {
             self.blocked_since.get_or_insert(now);
         }
@@ -212,9 +216,28 @@ impl Receiver {
                  failing for {lasted}"
             )
         });
-        let text = self.check_route(shared, now).or(text);
+        let text = text.or(self.check_trigger(catalog, now));
+        let text = self.check_route(&catalog.shared, now).or(text);
         let was = std::mem::replace(&mut self.is_reported, text.is_some());
         Change::between(Alarm::AlarmsUndelivered, was, text)
+    }
+
+    /// Returns the alarm text if the queue's messages have not been able to start its handler for
+    /// [`DELIVERY_GRACE`].
+    fn check_trigger(&mut self, catalog: &Catalog, now: Timestamp) -> Option<String> {
+        let queue = &self.queue.name;
+        let entry = catalog.queues.get(queue);
+        if !entry.is_some_and(|it| awaits_traffic(&catalog.facts(it), now)) {
+            self.untriggered_since = None;
+            return None;
+        }
+        let since = *self.untriggered_since.get_or_insert(now);
+        (now.since(since) >= DELIVERY_GRACE).then(|| {
+            format!(
+                "queue \"{queue}\" is an alarm queue, but its messages do not start its handler, \
+                 because they are below trigger-priority or trigger-depth"
+            )
+        })
     }
 
     /// Returns the alarm text if no channel has led to the queue's home for [`DELIVERY_GRACE`].

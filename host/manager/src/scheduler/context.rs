@@ -104,9 +104,9 @@ impl Context {
     /// failing, and clears it for the others. Called periodically.
     pub(super) fn check_alarm_delivery(&mut self, now: Timestamp) {
         let receivers = self.alarms.receivers.by_name.iter_mut();
-        let shared = &self.shared;
+        let catalog = &self.catalog;
         let changes =
-            receivers.filter_map(|(name, it)| Some((name.clone(), it.check(shared, now)?)));
+            receivers.filter_map(|(name, it)| Some((name.clone(), it.check(catalog, now)?)));
         for (name, change) in changes.collect::<Vec<_>>() {
             self.report_alarms(&name, [change], now);
         }

@@ -74,6 +74,24 @@ fn an_alarm_queue_that_takes_no_puts_shows_in_check_and_in_the_metrics() {
 }
 
 #[test]
+fn alarm_messages_that_cannot_fire_the_trigger_show_in_check_and_in_the_metrics() {
+    for (attribute, broken, fixed) in [
+        ("trigger-priority", "5", "0"),
+        ("trigger", "depth", "first"),
+    ] {
+        let mut rig = served(&[("trigger-control", "off")]);
+        let attributes = [("receives-alarms", "on"), (attribute, broken)];
+        rig.plugin("mail", &[], &[("mail", &attributes)]);
+        rig.put("q", "m");
+        pass(&mut rig, 2 * STEPS, &mut |_| {});
+        assert_eq!(rig.queue("mail").alarms, ["alarms-undelivered"]);
+        rig.define("mail", &[(attribute, fixed)]);
+        pass(&mut rig, 2, &mut |rig| drop(rig.run_all()));
+        assert_eq!(active(&rig, "alarms-undelivered"), 0);
+    }
+}
+
+#[test]
 fn a_failing_alarm_handler_shows_in_check_and_in_the_metrics() {
     let mut rig = served(&[("trigger-control", "off")]);
     rig.plugin("mail", &[], &[("mail", &[("receives-alarms", "on")])]);
