@@ -221,7 +221,13 @@ impl Schedule {
     /// `MON` in the month field or `1W15`.
     #[must_use]
     pub fn malformed_item(&self) -> Option<String> {
-        syntax::malformed_item(&self.cron)
+        syntax::malformed_item(&self.cron).or_else(|| {
+            // The parser's check for a date that matches both day fields would overlook `L`.
+            let weekdays = self.cron.split_whitespace().next_back()?;
+            (weekdays != "*" && weekdays.starts_with('*') && self.last_day().is_some()).then(|| {
+                format!("\"{weekdays}\" cannot be combined with both L and LW; use two schedules")
+            })
+        })
     }
 
     /// Returns a warning if a step is longer than its field's whole cycle, such as `*/90` in the
