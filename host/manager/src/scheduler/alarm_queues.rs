@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use oncue_core::alarm::outbox::{Notice, Outbox};
-use oncue_core::alarm::progress::awaits_traffic;
+use oncue_core::alarm::progress::triggers_process;
 use oncue_core::alarm::{Alarm, Change};
+use oncue_core::definition::{QueueAttributes, TriggerType};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::format_duration;
 use oncue_core::time::{Millis, Timestamp};
@@ -203,6 +204,19 @@ fn could_cause(catalog: &Catalog, receiver: &QueueName, alarm: &AlarmView) -> bo
     alarm.target.is_some() && alarm.target == attributes.and_then(|it| it.target.name_for(receiver))
 }
 
+/// Returns whether a single alarm message can never fire the trigger of a queue with `attributes`.
+fn never_fires_alone(attributes: &QueueAttributes) -> bool {
+    let outwaits = |wait| {
+        attributes
+            .default_expiry
+            .is_some_and(|expiry| wait >= expiry)
+    };
+    attributes.default_priority < attributes.trigger_priority
+        || (attributes.trigger == TriggerType::Depth
+            && attributes.trigger_depth > 1
+            && attributes.trigger_max_wait.is_none_or(outwaits))
+}
+
 impl Receiver {
     pub(super) fn check(&mut self, catalog: &Catalog, now: Timestamp) -> Option<Change> {
         if self.outbox.waiting() > 0 || self.under_way.is_some() {
@@ -226,16 +240,20 @@ impl Receiver {
     /// [`DELIVERY_GRACE`].
     fn check_trigger(&mut self, catalog: &Catalog, now: Timestamp) -> Option<String> {
         let queue = &self.queue.name;
-        let entry = catalog.queues.get(queue);
-        if !entry.is_some_and(|it| awaits_traffic(&catalog.facts(it), now)) {
+        // The definition decides, because the waiting messages may expire.
+        let is_blocked = catalog.queues.get(queue).is_some_and(|entry| {
+            let facts = catalog.facts(entry);
+            triggers_process(&facts) && never_fires_alone(facts.attributes)
+        });
+        if !is_blocked {
             self.untriggered_since = None;
             return None;
         }
         let since = *self.untriggered_since.get_or_insert(now);
         (now.since(since) >= DELIVERY_GRACE).then(|| {
             format!(
-                "queue \"{queue}\" is an alarm queue, but its messages do not start its handler, \
-                 because they are below trigger-priority or trigger-depth"
+                "queue \"{queue}\" is an alarm queue, but an alarm message cannot start its \
+                 handler, because it is below trigger-priority or trigger-depth"
             )
         })
     }

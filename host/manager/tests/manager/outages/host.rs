@@ -80,7 +80,8 @@ fn alarm_messages_that_cannot_fire_the_trigger_show_in_check_and_in_the_metrics(
         ("trigger", "depth", "first"),
     ] {
         let mut rig = served(&[("trigger-control", "off")]);
-        let attributes = [("receives-alarms", "on"), (attribute, broken)];
+        let expiry = ("default-expiry", "10s");
+        let attributes = [("receives-alarms", "on"), expiry, (attribute, broken)];
         rig.plugin("mail", &[], &[("mail", &attributes)]);
         rig.put("q", "m");
         pass(&mut rig, 2 * STEPS, &mut |_| {});
