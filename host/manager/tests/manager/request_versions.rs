@@ -73,11 +73,11 @@ fn the_fallback_version_is_refused_only_if_its_request_differs() {
 #[test]
 fn a_changed_request_is_refused_after_a_change_of_the_settings_that_a_handler_can_read() {
     for (setting, body, is_refused) in [
-        (("config.currency", "EUR"), "charge EUR", true),
-        (("grants.environment.CURRENCY", "EUR"), "charge EUR", true),
+        (("config", "currency=EUR"), "charge EUR", true),
+        (("grants.environment", "CURRENCY=EUR"), "charge EUR", true),
         (("user-data", "EUR"), "charge EUR", true),
         (("environment-data", "EUR"), "charge EUR", true),
-        (("config.currency", "EUR"), "charge USD", false),
+        (("config", "currency=EUR"), "charge USD", false),
         (("description", "Charges"), "charge EUR", false),
     ] {
         let mut rig = Rig::new();
