@@ -260,8 +260,15 @@ impl Matrix {
     }
 
     fn python_drops_no_work(&self) {
-        for case in ["leaves-timer", "runner", "thread", "cycle"] {
+        for case in ["leaves-timer", "thread", "cycle", "run-library-task"] {
             assert_eq!(self.answer(&format!("{case} done")), "done");
+        }
+        for case in ["race", "run-race"] {
+            self.fails(&format!("{case} paid"), "trapped", "refund()");
+            assert_eq!(self.answer(&format!("{case}-cancels paid")), "paid");
+        }
+        for case in ["runner", "run-race-caught", "run-library-coroutine"] {
+            self.fails(&format!("{case} x"), "trapped", "await or cancel it");
         }
         self.fails("keeps-coroutine x", "trapped", "never awaited");
         self.fails("keeps-failure unseen", "trapped", "unseen");

@@ -33,7 +33,7 @@ _missing_exports = {"OnMessage", "OnTrigger"} & vars(exports).keys()
 
 def _run(coroutine: Coroutine[Any, Any, object]) -> object:
     if "asyncio" in sys.modules:
-        return sys.modules["asyncio"].run(coroutine)
+        return sys.modules[f"{__name__}.event_loop"].run_handler(coroutine)
     try:
         while True:
             coroutine.send(None)

@@ -2,14 +2,15 @@
 
 import asyncio
 import contextlib
+import sys
 import time
 import weakref
 from collections.abc import Callable, Iterable
 from contextvars import Context
-from types import CoroutineType
+from types import CodeType, CoroutineType, FrameType
 from typing import Any, TypeVar
 
-from . import futures, leftovers, unfinished
+from . import futures, imports, leftovers, unfinished
 from .libraries.for_threading import Workers
 from .net import transport, waiting
 
@@ -19,6 +20,50 @@ T = TypeVar("T")
 _open: set[asyncio.Task[Any]] = set()
 # A loop that is dropped leaves this set, and is checked as it closes.
 _loops: weakref.WeakSet[Any] = weakref.WeakSet()
+# Tasks that the project's code created, even if their coroutine is a library's.
+_created_by_project: weakref.WeakSet[Any] = weakref.WeakSet()
+# The tasks that `asyncio.wait` returned as pending, each with the task that called it.
+_losers: weakref.WeakKeyDictionary[Any, weakref.ref[Any]] = weakref.WeakKeyDictionary()
+_wait = vars(asyncio.tasks)["_wait"]
+
+
+def _is_own(code: CodeType) -> bool:
+    file = code.co_filename
+    return file.startswith(imports.PROJECT) and not file.startswith(imports.KIT)
+
+
+def _is_project_call(frame: FrameType | None) -> bool:
+    """Returns whether the nearest caller outside asyncio is the project, within this callback."""
+    while frame and frame.f_globals.get("__package__") == "asyncio":
+        frame = None if frame.f_code.co_name == "_run" else frame.f_back
+    return frame is not None and _is_own(frame.f_code)
+
+
+def _is_own_task(task: asyncio.Task[Any]) -> bool:
+    code = getattr(task.get_coro(), "cr_code", None)
+    return task in _created_by_project or (code is not None and _is_own(code))
+
+
+def _is_cancelling(task: asyncio.Task[Any]) -> bool:
+    """Returns whether the task, or a task that awaits it, was asked to cancel."""
+    awaiters = [it for it in leftovers.with_awaiters([task]) if not it.done()]
+    return any(hasattr(it, "cancelling") and it.cancelling() for it in awaiters)
+
+
+async def _wait_and_record(*arguments: Any) -> Any:
+    done, pending = await _wait(*arguments)
+    if caller := asyncio.current_task():
+        _losers.update(dict.fromkeys(pending, weakref.ref(caller)))
+    return done, pending
+
+
+def _is_abandoned_loser(task: Any) -> bool:
+    # `asyncio.wait` leaves its caller among the awaiters of a pending task.
+    if task not in _losers or not all(it.done() for it in task._asyncio_awaited_by or ()):
+        return False
+    # A caller that is still running may yet await or cancel the task.
+    caller = _losers[task]()
+    return caller is None or caller.done()
 
 
 class _Sleeper:
@@ -114,6 +159,8 @@ class _Loop(asyncio.BaseEventLoop):
         # The awaitable that closes an asynchronous generator cannot be weakly referenced.
         if isinstance(coro, CoroutineType):
             unfinished.scheduled.add(coro)
+        if _is_project_call(sys._getframe(1)):
+            _created_by_project.add(task)
         leftovers.adopt(task, unit)
         _open.add(task)
         task.add_done_callback(_open.discard)
@@ -222,8 +269,20 @@ def _check_call() -> None:
     _open.clear()
 
 
+def _refuse_abandoned(tasks: Iterable[asyncio.Task[Any]], problem: str) -> None:
+    """Fails the message if one of these pending tasks is the project's and was not cancelled."""
+    for task in tasks:
+        if _is_own_task(task) and not _is_cancelling(task):
+            error = RuntimeError(f"{problem}; await or cancel it: {task!r}")
+            # Catching it must not let the commit pass.
+            unfinished.errors.append(error)
+            raise error
+
+
 class _Runner(asyncio.Runner):  # type: ignore[misc]
-    """Runs the tasks and timers that are left instead of cancelling them, unless it has failed."""
+    """Refuses to end while a task of the project is pending, unless the runner has failed.
+
+    Running that task could do work that CPython would cancel. Cancelling it could lose work."""
 
     _loop: object
 
@@ -233,12 +292,38 @@ class _Runner(asyncio.Runner):  # type: ignore[misc]
         else:
             super().close()
 
+    def _settle_tasks(self, loop: _Loop) -> None:
+        problem = "asyncio.run or a Runner ended while a task was pending"
+        _refuse_abandoned(asyncio.all_tasks(loop), problem)
+        # The cleanup of a cancelled task may still need a library's tasks.
+        if cancelling := [it for it in asyncio.all_tasks(loop) if it.cancelling()]:
+            loop.run_until_complete(asyncio.wait(cancelling))
+            _refuse_abandoned(asyncio.all_tasks(loop), problem)
+        for task in asyncio.all_tasks(loop):
+            task.cancel()
+
     def close(self) -> None:
         try:
             if isinstance(self._loop, _Loop):
+                self._settle_tasks(self._loop)
                 self._loop.run_to_end()
         finally:
             super().close()
+
+
+class _HandlerRunner(_Runner):
+    """Finishes the tasks that an `async def` handler leaves, except losers of `asyncio.wait`."""
+
+    def _settle_tasks(self, loop: _Loop) -> None:
+        if _losers:
+            losers = filter(_is_abandoned_loser, asyncio.all_tasks(loop))
+            _refuse_abandoned(losers, "asyncio.wait left a task pending")
+
+
+def run_handler(coroutine: Any) -> object:
+    """Runs the coroutine of an `async def` handler, and then the work that it leaves."""
+    with _HandlerRunner() as runner:
+        return runner.run(coroutine)
 
 
 def install() -> None:
@@ -246,6 +331,7 @@ def install() -> None:
     vars(asyncio.events).update(new_event_loop=_Loop)
     vars(asyncio.runners).update(Runner=_Runner)
     vars(asyncio).update(new_event_loop=_Loop, Runner=_Runner)
+    vars(asyncio.tasks).update(_wait=_wait_and_record)
     futures.install()
     unfinished.unit_checks.append(_check_unit)
     unfinished.call_checks.append(_check_call)
