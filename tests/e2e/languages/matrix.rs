@@ -267,7 +267,12 @@ impl Matrix {
             self.fails(&format!("{case} paid"), "trapped", "refund()");
             assert_eq!(self.answer(&format!("{case}-cancels paid")), "paid");
         }
-        for case in ["runner", "run-race-caught", "run-library-coroutine"] {
+        for case in [
+            "runner",
+            "run-race-caught",
+            "run-library-coroutine",
+            "run-wrapped",
+        ] {
             self.fails(&format!("{case} x"), "trapped", "await or cancel it");
         }
         self.fails("keeps-coroutine x", "trapped", "never awaited");

@@ -40,8 +40,13 @@ def _is_project_call(frame: FrameType | None) -> bool:
 
 
 def _is_own_task(task: asyncio.Task[Any]) -> bool:
-    code = getattr(task.get_coro(), "cr_code", None)
-    return task in _created_by_project or (code is not None and _is_own(code))
+    # A library's decorator may wrap the project's coroutine.
+    awaited: object = task.get_coro()
+    while isinstance(awaited, CoroutineType):
+        if _is_own(awaited.cr_code):
+            return True
+        awaited = awaited.cr_await
+    return task in _created_by_project
 
 
 def _is_cancelling(task: asyncio.Task[Any]) -> bool:
@@ -282,7 +287,8 @@ def _refuse_abandoned(tasks: Iterable[asyncio.Task[Any]], problem: str) -> None:
 class _Runner(asyncio.Runner):  # type: ignore[misc]
     """Refuses to end while a task of the project is pending, unless the runner has failed.
 
-    Running that task could do work that CPython would cancel. Cancelling it could lose work."""
+    Running that task could do work that CPython would cancel. Cancelling it could lose work.
+    Other tasks run to their end, because they may be doing the project's work."""
 
     _loop: object
 
@@ -295,12 +301,10 @@ class _Runner(asyncio.Runner):  # type: ignore[misc]
     def _settle_tasks(self, loop: _Loop) -> None:
         problem = "asyncio.run or a Runner ended while a task was pending"
         _refuse_abandoned(asyncio.all_tasks(loop), problem)
-        # The cleanup of a cancelled task may still need a library's tasks.
+        # The cleanup of a cancelled task may start further tasks.
         if cancelling := [it for it in asyncio.all_tasks(loop) if it.cancelling()]:
             loop.run_until_complete(asyncio.wait(cancelling))
             _refuse_abandoned(asyncio.all_tasks(loop), problem)
-        for task in asyncio.all_tasks(loop):
-            task.cancel()
 
     def close(self) -> None:
         try:
