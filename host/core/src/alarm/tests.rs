@@ -164,7 +164,8 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
 #[test]
 fn the_fix_for_a_stopped_schedule_starts_with_the_common_causes() {
     let stopped = Alarm::ScheduleStopped.cure("orders");
-    assert!(stopped.find("paused").unwrap() < stopped.find("deleted").unwrap());
+    let place = |cause: &str| stopped.find(cause).expect(cause);
+    assert!(place("paused") < place("deleted"));
 }
 
 #[test]

@@ -306,10 +306,12 @@ mod tests {
     #[test]
     fn a_placeholder_pauses_any_queue_but_a_system_queue() {
         let is_paused = |queue: QueueName| {
-            let value = placeholder_record(&queue).value.unwrap();
-            serde_json::from_slice::<QueueRow>(&value).unwrap().paused
+            let value = placeholder_record(&queue).value.expect("a value");
+            serde_json::from_slice::<QueueRow>(&value)
+                .expect("a row")
+                .paused
         };
-        assert!(is_paused(QueueName::new("orders").unwrap()));
+        assert!(is_paused(QueueName::new("orders").expect("a name")));
         assert!(!is_paused(QueueName::dead_letter()));
         assert!(!is_paused(QueueName::replies()));
     }

@@ -181,7 +181,7 @@ async fn deleting_a_queue_that_has_a_home_needs_the_right_to_reset_its_home() {
         .is(201);
     let refusal = host.call(&made[0], "DELETE", "/v1/queues/far").await;
     let problem = refusal.problem(403, "not-permitted");
-    let detail = problem["detail"].as_str().unwrap();
+    let detail = problem["detail"].as_str().expect("a detail");
     assert!(detail.contains("has a \"home\""), "{detail}");
     host.call(&made[0], "DELETE", "/v1/queues/a").await.is(204);
     host.call(&admin, "DELETE", "/v1/queues/far").await.is(204);

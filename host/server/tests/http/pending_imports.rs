@@ -20,7 +20,7 @@ async fn an_import_keeps_the_delay_and_warns_once_about_the_key() {
         let page = server.get(&format!("{DEAD}/messages")).await.is(200).json();
         let record = &page["messages"][index]["dead-letter"];
         assert_eq!(record["pending"], json!({"due": 5}));
-        let detail = record["detail"].as_str().unwrap();
+        let detail = record["detail"].as_str().expect("a detail");
         assert_eq!(detail.matches("key was removed").count(), 1, "{detail}");
         letters["messages"][0]["dead-letter"]["detail"] = json!(detail);
     }
