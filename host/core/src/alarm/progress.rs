@@ -51,7 +51,8 @@ pub struct Streak {
     length: u8,
 }
 
-/// A series of expiries on one queue, with no success and no long gap between them.
+/// A series of expiries on one queue, with no success and no long gap between them. A message
+/// that a length limit pushes out counts as an expiry.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ExpiryRun {
     /// The host's uptime at the first and at the latest expiry.
@@ -352,7 +353,7 @@ impl Stall {
         let lasted = lasted.max(limit);
         let counts = seen.facts.counts;
         let expired = match self.missed.is_some() {
-            true => "; messages have expired",
+            true => "; messages have expired or been pushed out by a length limit",
             false => "",
         };
         let pause = seen

@@ -225,7 +225,7 @@ impl Watch {
             "queue \"{queue}\": {waiting} and no task can be started: {why}{code}",
             queue = seen.queue,
             waiting = match counted {
-                0 => "messages have expired".to_owned(),
+                0 => "messages have expired or been pushed out".to_owned(),
                 _ => waiting(counted),
             },
             why = text.strip_suffix(code.as_str()).unwrap_or(&text)
@@ -265,7 +265,8 @@ impl Watch {
         // Expiry resets the idle time, although it is no service.
         let lasted = seen.missed_for.filter(|lasted| *lasted >= interval)?;
         Some(format!(
-            "queue \"{queue}\": messages have expired, and none has been completed for {duration}",
+            "queue \"{queue}\": messages have expired or been pushed out, and none has been \
+             completed for {duration}",
             queue = seen.queue,
             duration = coarse(lasted)
         ))

@@ -72,7 +72,7 @@ impl Stalls {
     ) {
         let queue = &state.name;
         let (has_succeeded, failures) = state.take_outcomes();
-        let has_failed = failures > 0;
+        let (has_failed, has_pushed_out) = (failures > 0, state.take_pushed_out());
         // Only the first check resumes the alarm, so a queue that recovers gets a new grace period.
         let was_failing = cx.alarms.was_raised(queue, Alarm::QueueFailing)
             && self.rechecked.insert(queue.clone());
@@ -88,6 +88,9 @@ impl Stalls {
         let Some(entry) = entry.filter(|_| !has_succeeded) else {
             return self.end_stall(cx, queue, now);
         };
+        if has_pushed_out && self.extend_expiry_run(cx, entry) {
+            self.remember_missed(cx.ran, queue, is_blocked(cx, entry));
+        }
         let mut stall = self.by_queue.remove(queue).unwrap_or_default();
         if has_failed && stall.streak.is_none() {
             stall.streak = self.streaks.remove(queue);
@@ -189,6 +192,21 @@ impl Stalls {
             return;
         };
         let facts = cx.catalog.facts(entry);
+        let keeps_losing = self.extend_expiry_run(cx, entry);
+        if is_delay_queue(cx, entry, self.by_queue.contains_key(queue)) {
+            self.warn_if_abandoned(cx, entry);
+        } else if was_deferred || keeps_losing || is_missed(&facts, is_awaited(entry), now) {
+            // A channel reports no successes, so its outage lasts only while it cannot send.
+            let was_blocked =
+                entry.attributes.usage == Usage::Transmission || is_blocked(cx, entry);
+            self.remember_missed(cx.ran, queue, was_blocked);
+        }
+    }
+
+    /// Counts a message that expired or was pushed out by a length limit. Returns whether the queue
+    /// triggers a process and [`keeps_expiring`].
+    fn extend_expiry_run(&mut self, cx: &Context, entry: &QueueEntry) -> bool {
+        let (queue, facts) = (&entry.name, cx.catalog.facts(entry));
         let expiring_since = triggers_process(&facts)
             .then(|| {
                 let run = self.expiry_runs.entry(queue.clone()).or_default();
@@ -199,17 +217,7 @@ impl Stalls {
             let stall = self.by_queue.entry(queue.clone()).or_default();
             stall.expiring_since = expiring_since;
         }
-        if is_delay_queue(cx, entry, self.by_queue.contains_key(queue)) {
-            self.warn_if_abandoned(cx, entry);
-        } else if was_deferred
-            || expiring_since.is_some()
-            || is_missed(&facts, is_awaited(entry), now)
-        {
-            // A channel reports no successes, so its outage lasts only while it cannot send.
-            let was_blocked =
-                entry.attributes.usage == Usage::Transmission || is_blocked(cx, entry);
-            self.remember_missed(cx.ran, queue, was_blocked);
-        }
+        expiring_since.is_some()
     }
 
     /// Logs one warning if a presumed delay queue has had a consumer. It may be a work queue whose

@@ -80,6 +80,8 @@ struct Gauge {
     arrived: Length,
     /// When the queue began to exceed its length limit, or `None` if it is within the limit.
     over_since: Option<Timestamp>,
+    /// Whether the limit has pushed out a message since the queue's alarms were last checked.
+    has_pushed_out: bool,
 }
 
 /// The number and size of a queue's unacknowledged messages, and how many more messages its

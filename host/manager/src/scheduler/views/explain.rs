@@ -99,8 +99,8 @@ impl Manager {
     fn expiry_clause(&self, queue: &QueueName) -> Option<&'static str> {
         let has_alarm = self.cx.alarms.of_queue(queue).next().is_some();
         (has_alarm && self.stalls.missed_for(self.cx.ran, queue).is_some()).then_some(
-            ". Messages have expired unprocessed, and none has been completed since (see \
-             \"oncue alarms\")",
+            ". Messages have expired unprocessed or been pushed out by a length limit, and none \
+             has been completed since (see \"oncue alarms\")",
         )
     }
 

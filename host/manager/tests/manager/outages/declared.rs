@@ -212,3 +212,27 @@ fn a_crash_soon_after_the_first_consumer_does_not_forget_it() {
         assert_ne!(rig.queue("q").alarms, [""; 0], "{arguments:?}");
     }
 }
+
+#[test]
+fn a_length_limit_below_the_trigger_depth_raises_an_alarm_until_the_handler_succeeds() {
+    for limit in ["x-max-length", "x-max-length-bytes"] {
+        let mut rig = declared(&[(limit, Integer(3)), DISCARDING[3][1], DISCARDING[3][2]]);
+        rig.plugin("p", &[], &[]);
+        let (depth, ten) = (("trigger", "depth"), ("trigger-depth", "10"));
+        rig.define("q", &[("process", "p"), depth, ten]);
+        keep_putting(&mut rig);
+        assert!(rig.queue("q").alarms.contains(&"no-progress"), "{limit}");
+        let sentence = rig.explain("q").sentence;
+        assert!(sentence.contains("pushed out"), "{sentence}");
+
+        rig.define("q", &[("trigger-depth", "3")]);
+        pass(&mut rig, 2 * STEPS, &mut |rig: &mut Rig| {
+            for _ in 0..10 {
+                rig.put("q", "m");
+            }
+            rig.advance(1_000);
+            drop(rig.run_all());
+        });
+        assert!(!rig.queue("q").alarms.contains(&"no-progress"), "{limit}");
+    }
+}

@@ -196,6 +196,7 @@ impl ManagerState {
                     self.note_if_unhandled(queue);
                 }
             }
+            limit.gauge.lock().has_pushed_out = true;
             self.discard_overflow(queue, owner, taken);
         }
         false
@@ -223,6 +224,14 @@ impl ManagerState {
         });
         self.declared.add_to_backlog(discards);
         self.inbox.wake_loop();
+    }
+}
+
+impl QueueState {
+    /// Returns whether the length limit has pushed out a message since the last call.
+    pub(crate) fn take_pushed_out(&self) -> bool {
+        let limit = self.declared.as_ref().and_then(|it| it.limit.as_ref());
+        limit.is_some_and(|it| std::mem::take(&mut it.gauge.lock().has_pushed_out))
     }
 }
 
