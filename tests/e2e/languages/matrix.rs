@@ -275,6 +275,8 @@ impl Matrix {
         ] {
             self.fails(&format!("{case} x"), "trapped", "await or cancel it");
         }
+        self.fails("interrupted x", "trapped", "CancelledError");
+        assert_eq!(self.answer("interrupted-read done"), "done");
         self.fails("keeps-coroutine x", "trapped", "never awaited");
         self.fails("keeps-failure unseen", "trapped", "unseen");
         self.fails("rejects-in-context no stock", "rejected", "no stock");

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import sys
 import time
+import traceback
 import weakref
 from collections.abc import Callable, Iterable
 from contextvars import Context
@@ -16,8 +17,18 @@ from .net import transport, waiting
 
 T = TypeVar("T")
 
+
+class _OpenTasks(set[asyncio.Task[Any]]):
+    def finish(self, task: asyncio.Task[Any]) -> None:
+        self.discard(task)
+        if task.cancelled() and not task.cancelling():
+            _interrupted.append(task)
+
+
 # Tasks of this call that have not ended.
-_open: set[asyncio.Task[Any]] = set()
+_open = _OpenTasks()
+# Tasks that ended with a `CancelledError` although they were not asked to cancel.
+_interrupted: list[asyncio.Task[Any]] = []
 # A loop that is dropped leaves this set, and is checked as it closes.
 _loops: weakref.WeakSet[Any] = weakref.WeakSet()
 # Tasks that the project's code created, even if their coroutine is a library's.
@@ -168,7 +179,7 @@ class _Loop(asyncio.BaseEventLoop):
             _created_by_project.add(task)
         leftovers.adopt(task, unit)
         _open.add(task)
-        task.add_done_callback(_open.discard)
+        task.add_done_callback(_open.finish)
         return task
 
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> Any:
@@ -261,7 +272,24 @@ def _check_futures() -> None:
             _report(future.exception())
 
 
+def _check_interrupted() -> None:
+    """Reports a `CancelledError` that ended the project's code and that nothing has read."""
+    for task in [it for it in _open if it.done()]:
+        _open.finish(task)
+    while _interrupted:
+        task = _interrupted.pop()
+        try:
+            task.result()
+        except asyncio.CancelledError as error:
+            # Only the first reader gets the original exception, with the task's frames.
+            frames = traceback.walk_tb(error.__traceback__)
+            if any(_is_own(frame.f_code) for frame, _ in frames):
+                problem = f"{task!r} did not catch the CancelledError of something that it awaited"
+                unfinished.errors.append(RuntimeError(f"{problem}; catch it, or cancel the task"))
+
+
 def _check_unit() -> None:
+    _check_interrupted()
     _check_futures()
     for loop in _loops:
         loop.check()
@@ -270,6 +298,7 @@ def _check_unit() -> None:
 
 
 def _check_call() -> None:
+    _check_interrupted()
     _require_ended(_open)
     _open.clear()
 
@@ -337,6 +366,7 @@ def install() -> None:
     vars(asyncio).update(new_event_loop=_Loop, Runner=_Runner)
     vars(asyncio.tasks).update(_wait=_wait_and_record)
     futures.install()
+    unfinished.on_rollback.append(_interrupted.clear)
     unfinished.unit_checks.append(_check_unit)
     unfinished.call_checks.append(_check_call)
     unfinished.failure_checks.append(_check_futures)
