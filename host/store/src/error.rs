@@ -65,10 +65,7 @@ pub enum CommitError {
         max: u64,
     },
     /// The idempotency key was already used for a different message.
-    #[error(
-        "idempotency key \"{key}\" was used in queue \"{queue}\" for another message; \
-         use a new key, but if only persistence differs, that stores a second copy [duplicate-key]"
-    )]
+    #[error("{}", key_reused(.queue, .key))]
     KeyReused {
         /// The queue in which the idempotency key was used.
         queue: QueueName,
@@ -176,5 +173,31 @@ impl From<RefusedUnit> for CommitError {
             RefusedUnit::Full => Self::Full,
             RefusedUnit::Undone => Self::Undone,
         }
+    }
+}
+
+/// Returns the error message for a put whose digest differs from the one stored under its `key`.
+#[must_use]
+pub fn key_reused(queue: &QueueName, key: &str) -> String {
+    // A digest covers the queue's name, so it cannot match after a repair has renamed the queue.
+    let problem = if queue.as_str().starts_with("recovered-") {
+        "for a message that may be this one, if a repair has renamed the queue; use a new key only \
+         if the message is neither on the queue nor processed"
+    } else {
+        "for another message; use a new key, but if only persistence differs, that stores a second \
+         copy"
+    };
+    format!("idempotency key \"{key}\" was used in queue \"{queue}\" {problem} [duplicate-key]")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reused_key_on_a_renamed_queue_may_belong_to_the_same_message() {
+        let text = |queue| key_reused(&QueueName::new(queue).expect("a name"), "k");
+        assert!(text("pay").contains("for another message"));
+        assert!(text("recovered-2").contains("may be this one"));
     }
 }

@@ -55,7 +55,7 @@ use oncue_core::unit_of_work::{
 use backup::Snapshot;
 pub use commit::{Commit, CommitAnswer};
 pub use crc32c::crc32c as checksum;
-pub use error::{CommitError, StoreError};
+pub use error::{CommitError, StoreError, key_reused};
 use histogram::Distribution;
 
 /// Storage for messages, plugin state, definitions and task records.

@@ -376,10 +376,7 @@ impl Task {
 
 #[cold]
 fn duplicate_key(queue: &QueueName, key: &str) -> PutError {
-    PutError::DuplicateKey(format!(
-        "idempotency key \"{key}\" was used in queue \"{queue}\" for another message; use a new \
-         key, but if only persistence differs, that stores a second copy [duplicate-key]"
-    ))
+    PutError::DuplicateKey(oncue_store::key_reused(queue, key))
 }
 
 /// Returns whether a put to this queue could trigger another handler, and so form an endless loop.
