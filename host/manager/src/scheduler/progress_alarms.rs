@@ -88,8 +88,8 @@ impl Stalls {
         let Some(entry) = entry.filter(|_| !has_succeeded) else {
             return self.end_stall(cx, queue, now);
         };
-        if has_pushed_out && self.extend_expiry_run(cx, entry) {
-            self.remember_missed(cx.ran, queue, is_blocked(cx, entry));
+        if has_pushed_out {
+            self.message_expired(cx, queue, false);
         }
         let mut stall = self.by_queue.remove(queue).unwrap_or_default();
         if has_failed && stall.streak.is_none() {
@@ -181,7 +181,8 @@ impl Stalls {
         self.by_queue.keys().filter(is_idle).cloned().collect()
     }
 
-    /// Records that a message on `queue` expired before a handler or consumer processed it.
+    /// Records that a message on `queue` expired, or was pushed out by a length limit, before a
+    /// handler or consumer processed it.
     ///
     /// Messages that were meant to wait, as on a delay queue, are ignored, unless the queue
     /// triggers a process and [`keeps_expiring`]. A message that its handler deferred does count.

@@ -54,6 +54,19 @@ fn discarded_messages_do_not_hide_that_the_consumer_is_gone() {
 }
 
 #[test]
+fn a_length_limit_that_keeps_the_queue_empty_does_not_hide_that_the_consumer_is_gone() {
+    let mut rig = declared(&[("x-max-length-bytes", Integer(5))]);
+    rig.put("q", "first");
+    consume(&mut rig);
+    pass(&mut rig, 2 * STEPS, &mut |rig: &mut Rig| {
+        rig.put("q", "longer than the limit");
+        rig.advance(1_000);
+    });
+    assert_eq!(rig.depth("q"), 0);
+    assert!(rig.alarm("no-progress").is_some());
+}
+
+#[test]
 fn a_delay_queue_or_buffer_that_never_had_a_consumer_raises_no_alarm() {
     for arguments in DISCARDING.into_iter().chain([WEEK]) {
         let mut rig = declared(arguments);
