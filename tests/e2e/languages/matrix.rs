@@ -275,6 +275,7 @@ impl Matrix {
         ] {
             self.fails(&format!("{case} x"), "trapped", "await or cancel it");
         }
+        self.fails("race-in-child paid", "trapped", "refund()");
         self.fails("interrupted x", "trapped", "CancelledError");
         assert_eq!(self.answer("interrupted-read done"), "done");
         self.fails("keeps-coroutine x", "trapped", "never awaited");

@@ -23,6 +23,8 @@ class _OpenTasks(set[asyncio.Task[Any]]):
         self.discard(task)
         if task.cancelled() and not task.cancelling():
             _interrupted.append(task)
+        if _HandlerRunner.is_finishing and _losers:
+            _refuse_losers_of(task)
 
 
 # Tasks of this call that have not ended.
@@ -80,6 +82,18 @@ def _is_abandoned_loser(task: Any) -> bool:
     # A caller that is still running may yet await or cancel the task.
     caller = _losers[task]()
     return caller is None or caller.done()
+
+
+def _refuse_losers_of(caller: asyncio.Task[Any]) -> None:
+    """Fails the message if `caller` has ended and left a task that it got from `asyncio.wait`."""
+    for task in [it for it, owner in _losers.items() if owner() is caller and not it.done()]:
+        # The kit awaits every task by now, so only the project's awaiters count.
+        awaiters = [it for it in task._asyncio_awaited_by or () if isinstance(it, asyncio.Task)]
+        is_awaited = any(not it.done() and _is_own_task(it) for it in awaiters)
+        if _is_own_task(task) and not is_awaited and not _is_cancelling(task):
+            problem = f"asyncio.wait left a task pending; await or cancel it: {task!r}"
+            unfinished.errors.append(RuntimeError(problem))
+            task.cancel()
 
 
 class _Sleeper:
@@ -346,6 +360,16 @@ class _Runner(asyncio.Runner):  # type: ignore[misc]
 
 class _HandlerRunner(_Runner):
     """Finishes the tasks that an `async def` handler leaves, except losers of `asyncio.wait`."""
+
+    # Whether the handler has returned, and its remaining tasks are running.
+    is_finishing = False
+
+    def close(self) -> None:
+        _HandlerRunner.is_finishing = True
+        try:
+            super().close()
+        finally:
+            _HandlerRunner.is_finishing = False
 
     def _settle_tasks(self, loop: _Loop) -> None:
         if _losers:
