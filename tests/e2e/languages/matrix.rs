@@ -276,6 +276,8 @@ impl Matrix {
             self.fails(&format!("{case} x"), "trapped", "await or cancel it");
         }
         self.fails("race-in-child paid", "trapped", "refund()");
+        self.fails("race-gather x", "trapped", "left a task pending");
+        self.fails("interrupted-constructed x", "trapped", "CancelledError");
         self.fails("interrupted x", "trapped", "CancelledError");
         assert_eq!(self.answer("interrupted-read done"), "done");
         self.fails("keeps-coroutine x", "trapped", "never awaited");

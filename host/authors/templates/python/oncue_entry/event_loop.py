@@ -6,7 +6,7 @@ import sys
 import time
 import traceback
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextvars import Context
 from types import CodeType, CoroutineType, FrameType
 from typing import Any, TypeVar
@@ -19,6 +19,11 @@ T = TypeVar("T")
 
 
 class _OpenTasks(set[asyncio.Task[Any]]):
+    def track(self, task: asyncio.Task[Any]) -> None:
+        if task not in self:
+            self.add(task)
+            task.add_done_callback(self.finish)
+
     def finish(self, task: asyncio.Task[Any]) -> None:
         self.discard(task)
         if task.cancelled() and not task.cancelling():
@@ -68,10 +73,24 @@ def _is_cancelling(task: asyncio.Task[Any]) -> bool:
     return any(hasattr(it, "cancelling") and it.cancelling() for it in awaiters)
 
 
+def _tasks_in(members: Iterable[Any]) -> Iterator[asyncio.Task[Any]]:
+    """Yields the tasks among `members`, including those inside a `gather`."""
+    for member in members:
+        if isinstance(member, asyncio.Task):
+            yield member
+        else:
+            yield from _tasks_in(getattr(member, "_children", ()))
+
+
+def _own_awaiters(task: Any) -> list[asyncio.Task[Any]]:
+    awaiters = [it for it in task._asyncio_awaited_by or () if isinstance(it, asyncio.Task)]
+    return [it for it in awaiters if not it.done() and _is_own_task(it)]
+
+
 async def _wait_and_record(*arguments: Any) -> Any:
     done, pending = await _wait(*arguments)
     if caller := asyncio.current_task():
-        _losers.update(dict.fromkeys(pending, weakref.ref(caller)))
+        _losers.update(dict.fromkeys(_tasks_in(pending), weakref.ref(caller)))
     return done, pending
 
 
@@ -88,9 +107,10 @@ def _refuse_losers_of(caller: asyncio.Task[Any]) -> None:
     """Fails the message if `caller` has ended and left a task that it got from `asyncio.wait`."""
     for task in [it for it, owner in _losers.items() if owner() is caller and not it.done()]:
         # The kit awaits every task by now, so only the project's awaiters count.
-        awaiters = [it for it in task._asyncio_awaited_by or () if isinstance(it, asyncio.Task)]
-        is_awaited = any(not it.done() and _is_own_task(it) for it in awaiters)
-        if _is_own_task(task) and not is_awaited and not _is_cancelling(task):
+        if heirs := _own_awaiters(caller):
+            # The caller may have returned the task to its own awaiter.
+            _losers[task] = weakref.ref(heirs[0])
+        elif _is_own_task(task) and not _own_awaiters(task) and not _is_cancelling(task):
             problem = f"asyncio.wait left a task pending; await or cancel it: {task!r}"
             unfinished.errors.append(RuntimeError(problem))
             task.cancel()
@@ -149,6 +169,10 @@ class _Loop(asyncio.BaseEventLoop):
 
     def _call_soon(self, *arguments: Any) -> Any:
         leftovers.mark()
+        # A task that was constructed directly is first seen here.
+        owner = getattr(arguments[0], "__self__", None)
+        if isinstance(owner, asyncio.Task) and not owner.done():
+            _open.track(owner)
         return super()._call_soon(*arguments)  # type: ignore[misc]
 
     def call_soon_threadsafe(self, *args: Any, **options: Any) -> Any:  # type: ignore[override]
@@ -192,8 +216,7 @@ class _Loop(asyncio.BaseEventLoop):
         if _is_project_call(sys._getframe(1)):
             _created_by_project.add(task)
         leftovers.adopt(task, unit)
-        _open.add(task)
-        task.add_done_callback(_open.finish)
+        _open.track(task)
         return task
 
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> Any:

@@ -6,6 +6,7 @@ asyncio's own classes, so that it covers every task and future, however it was c
 
 import asyncio
 import concurrent.futures
+import contextlib
 import gc
 import sys
 import weakref
@@ -98,7 +99,10 @@ def _retrieve_collected(gather: Any) -> None:
     for child in gather._children:
         if child._log_traceback:
             print(f"gather() returned an exception: {child.exception()!r}", file=sys.stderr)
-        elif isinstance(child, type(gather)) and not child.cancelled() and not child.exception():
+        elif child.cancelled():
+            with contextlib.suppress(asyncio.CancelledError):
+                child.result()
+        elif isinstance(child, type(gather)) and not child.exception():
             _retrieve_collected(child)
 
 
