@@ -176,7 +176,10 @@ pub(super) fn risk(space: Space) -> Option<&'static str> {
         }
         Space::Dedup => "idempotency keys may be missing, so a repeated put may be stored twice",
         Space::Tasks => "task records may be missing",
-        Space::State => "plugins' stored state values may be missing or outdated",
+        Space::State => {
+            "plugins' stored state values may be missing or outdated. Channels may have forgotten \
+             which groups wait behind a dead letter, so redrive those before you reset a channel"
+        }
         Space::Meta => {
             "definitions, pause settings and the last run times of schedules may be missing or \
              outdated; a queue may also have lost its name and its idempotency keys"
