@@ -214,6 +214,22 @@ fn the_time_of_a_rollout_stands_still_while_it_has_no_share() {
 }
 
 #[test]
+fn an_outage_during_a_pause_does_not_excuse_the_next_version() {
+    let mut rig = Rig::new();
+    roll_out(&mut rig, &[("rollout.share", "0")]);
+    run(&mut rig, &["outage"], |_, _| trapped());
+    assert_eq!(rig.depth("oncue.dead-letter"), 1);
+    rig.process("p", &[("rollout.share", "100")]);
+    run(&mut rig, &["a", "b", "c"], |side, _| match side {
+        Side::Next => trapped(),
+        Side::Current => CallEnd::Ok,
+    });
+    let view = view(&mut rig);
+    assert_eq!(view.current.failed, 0);
+    assert_eq!(view.waits_for, "its rollback to finish");
+}
+
+#[test]
 fn a_rollout_whose_share_selects_no_group_raises_an_alarm() {
     let mut rig = Rig::new();
     roll_out(&mut rig, &[("rollout.share", "50"), ("rollout.time", "1s")]);

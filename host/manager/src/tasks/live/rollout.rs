@@ -85,6 +85,9 @@ impl Rollout {
                 status.tally.regressed(ticket, Regression { task, outcome });
                 status.judge();
             }
+            // An outage during a pause affects only the current version, and would excuse the next
+            // version's later failures.
+            None if status.policy.share == 0 => {}
             None if is_ok || is_guest_fault(&report.end) => {
                 status.tally.current.add(is_ok, report.fuel, micros);
             }
