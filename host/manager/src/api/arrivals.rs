@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use oncue_core::amqp::{BCC, CC, Publication};
 use oncue_core::canary::canary;
 use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
@@ -14,7 +13,8 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{PendingPut, Put};
 use oncue_store::{CommitError, StoreError};
 
-use super::carried_records::{UNVERIFIED, combined, sanitize};
+use super::carried_records::{combined, sanitize};
+use super::channel_sender::ChannelSender;
 use super::messages::check_takes;
 use super::overflow::Overflowing;
 use super::salvage::{Salvaged, salvage};
@@ -24,7 +24,6 @@ use crate::contract::error::ApiError;
 use crate::contract::original_put::FirstId;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
-use crate::contract::reply::{self, NO_REQUEST, UNTAGGED};
 use crate::contract::transfer::{Batch, Carried};
 use crate::queues::ManagerState;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
@@ -91,6 +90,14 @@ impl<'a> Arrivals<'a> {
         }
     }
 
+    pub(super) fn sender(&self) -> ChannelSender<'a> {
+        ChannelSender {
+            shared: self.shared,
+            rights: self.rights,
+            from: self.from,
+        }
+    }
+
     /// Converts the messages of a received batch to puts, in order, and appends them to
     /// `self.puts`.
     ///
@@ -109,7 +116,7 @@ impl<'a> Arrivals<'a> {
             self.shared.check_no_switch(&carried.to)?;
             self.check_no_return(&carried.to)?;
             let (mut put, faults) = self.put_of(carried)?;
-            self.mark_request(&mut put, carried.is_stray);
+            self.sender().mark_request(&mut put, carried.is_stray);
             if carried.is_stray || carried.dead_letter.is_some() {
                 // The message already had a position in its group, which `carried.id` may not show.
                 FirstId::Unknown.store(&mut put.header);
@@ -151,7 +158,9 @@ impl<'a> Arrivals<'a> {
             .map(|queue| shared.name_here(&queue, self.from));
         crate::queues::reply_addresses::localize_reply_address(&mut options);
         if let Some(publication) = options.amqp.take() {
-            options.amqp = self.with_permitted_keys(publication, &shared.localized(&carried.to));
+            options.amqp = self
+                .sender()
+                .with_permitted_keys(publication, &shared.localized(&carried.to));
         }
         if options.uses_amqp() {
             shared.require_amqp()?;
@@ -185,10 +194,10 @@ impl<'a> Arrivals<'a> {
         if let Some((mut record, age)) = carried.dead_letter.clone() {
             let sent = Timestamp(record.time.0.saturating_add(age));
             record.time = Timestamp(now.0.saturating_sub(age));
-            record.queue = self.redrive_target(&record.queue);
+            record.queue = self.sender().redrive_target(&record.queue);
             sanitize(&mut record, id, sent, now);
             if let Some(mut first) = record.first.take() {
-                (first.queue, first.first) = (self.redrive_target(&first.queue), None);
+                (first.queue, first.first) = (self.sender().redrive_target(&first.queue), None);
                 sanitize(&mut first, id, sent, now);
                 record.inherit(&first);
             }
@@ -199,55 +208,6 @@ impl<'a> Arrivals<'a> {
             faults
         });
         Ok((put, faults))
-    }
-
-    /// Replaces the routing keys of `sent` if they name a queue that the sender may not write to.
-    ///
-    /// The new routing key is the name of the destination queue, `to`. Returns `None` if that name
-    /// is too long for a routing key.
-    #[cold]
-    fn with_permitted_keys(&self, sent: Publication, to: &QueueName) -> Option<Publication> {
-        // Dead-lettering can later route the message to the queues that its routing keys name,
-        // which would bypass the sender's permissions.
-        let routes_by_name = self.shared.queue_state(to).is_some_and(|queue| {
-            queue
-                .declaration()
-                .is_some_and(|it| it.exchange_for_own_keys() == Some(""))
-        });
-        let is_allowed = |key: &String| {
-            QueueName::from_amqp_address(key)
-                .is_some_and(|it| self.rights.queues.has(&self.shared.localized(&it)))
-        };
-        let names_queues = sent.exchange().is_empty() || routes_by_name;
-        if !names_queues || sent.all_routing_keys().iter().all(is_allowed) {
-            return Some(sent);
-        }
-        let copy = sent.with_route("", &to.local().to_amqp()).ok()?;
-        Some(match copy.has_properties() {
-            true => copy.with_headers(&[(CC, None), (BCC, None)]),
-            false => copy,
-        })
-    }
-
-    /// Returns the queue to which a dead letter from another queue manager may be redriven.
-    /// `origin` is the source queue that the sender claims.
-    ///
-    /// If the claim cannot be trusted, returns a placeholder name that prevents a redrive.
-    fn redrive_target(&self, origin: &QueueName) -> QueueName {
-        // A redrive uses this manager's credentials. Trust the claim only if the sender may put to
-        // the queue, or if the queue is on the sender's own manager.
-        let here = self.shared.name_here(origin, self.from);
-        if self.rights.queues.has(&here) {
-            return here;
-        }
-        let manager = origin.manager().unwrap_or_else(|| self.from.clone());
-        if manager == *self.from && self.rights.vouches_for(self.from) {
-            return origin.at(self.from);
-        }
-        // No channel has this name, so a redrive leaves the dead letter in place.
-        let claimed = manager.as_str().trim_start_matches(UNVERIFIED);
-        let marked = ManagerName::new(&format!("{UNVERIFIED}{claimed:.64}"));
-        origin.at(&marked.expect("a prefix and a shortened name make a valid name"))
     }
 
     /// Fails if `queue` is still being moved from the sending queue manager to this one.
@@ -286,7 +246,8 @@ impl<'a> Arrivals<'a> {
             );
             return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
         }
-        self.check_reply_to(put)
+        self.sender()
+            .check_reply_to(put)
             .map_err(|error| Obstacle::Lasting(DeadLetterReason::NotPermitted, error.message))?;
         let route = self.shared.route(target).map_err(|error| *error)?;
         if route.remote().is_none() {
@@ -334,29 +295,6 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
-    /// Fails if the sending queue manager may not use the message's reply-to queue. This keeps a
-    /// sender from directing a handler's reply to another client's private queue.
-    pub(super) fn check_reply_to(&self, put: &Put) -> Result<(), ApiError> {
-        // Only server-named AMQP queues are private in this way. A sender may always name its own
-        // queues.
-        let is_refused = |address: &&QueueName| {
-            address.is_server_named()
-                && address.manager().as_ref() != Some(self.from)
-                && !self.rights.reply_addresses.has(address)
-        };
-        let Some(address) = put.header.reply_to.as_ref().filter(is_refused) else {
-            return Ok(());
-        };
-        let why = format!(
-            "the token of \"{sender}\" may not name queue \"{address}\" as reply-to. The token can \
-             discover other clients' reply queues with its \"observe\" or \"browse\" right, so it \
-             could direct forged replies to them. Give the token the right \"transfer\" on that \
-             queue, or use a token that cannot observe or browse",
-            sender = self.from
-        );
-        Err(ApiError::new(Code::NotPermitted, why))
-    }
-
     /// Reserves room for `put` on its queue, or fails if the queue is full. Messages that arrived
     /// earlier in the same channel batch count towards the queue's depth.
     ///
@@ -385,36 +323,6 @@ impl<'a> Arrivals<'a> {
         *self.added.entry(queue).or_default() += 1;
         put.max_depth = Some(max);
         Ok(())
-    }
-
-    /// Flags an incoming message that names `oncue.replies` as its reply-to queue without
-    /// permission. The flag keeps a waiting handler from accepting a forged reply.
-    ///
-    /// `is_stray` means that the sender forwarded the message because its queue has moved away.
-    fn mark_request(&self, put: &mut Put, is_stray: bool) {
-        // Handlers receive replies on `oncue.replies`. A sender without access to that queue could
-        // name it as the reply-to address, and so trick a handler into writing there. The flag is
-        // stored in the `oncue-request` property. Messages that could be genuine requests from a
-        // handler are not flagged. Dead letters are checked too, because they can be redriven.
-        let Some(reply_to) = &put.header.reply_to else {
-            return;
-        };
-        if !reply::is_reply_queue(reply_to)
-            || put.queue == QueueName::replies()
-            || self.rights.queues.has(reply_to)
-        {
-            return;
-        }
-        let mark = match reply_to.manager() {
-            // This manager's own request can come back as a stray after a cancelled move.
-            None if !is_stray => NO_REQUEST,
-            // The requester checks the tag itself.
-            _ if reply::request_of(&put.header).is_some() => return,
-            // A manager of an older release sets no tag on its requests.
-            Some(it) if it == *self.from && self.rights.vouches_for(self.from) => return,
-            _ => UNTAGGED,
-        };
-        reply::set_request(&mut put.header.properties, Some(mark));
     }
 
     /// Caps the time to live of a message for `oncue.replies` at that queue's default. Messages for

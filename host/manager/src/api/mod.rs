@@ -8,6 +8,7 @@ mod arrivals;
 mod backups;
 mod bulk;
 mod carried_records;
+mod channel_sender;
 mod channels;
 mod consumers;
 mod copies;
