@@ -102,3 +102,14 @@ fn the_tables_and_lists_of_a_process_lose_no_entry_silently() {
     let said = run(&host, "process alter p config=tier=free grants.put=out");
     assert!(said.contains("region") && said.contains("audit"), "{said}");
 }
+
+#[test]
+fn a_table_in_braces_is_refused_on_the_command_line() {
+    let home = Dirs::new();
+    let host = home.start();
+    for table in ["config={mode=\"test\"}", "grants.environment=[A=1]"] {
+        let (code, _, said) = oncue(&host, &["process", "define", "p", table]);
+        assert_ne!(code, 0, "{said}");
+        assert!(said.contains("KEY=VALUE"), "{said}");
+    }
+}

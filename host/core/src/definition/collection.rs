@@ -192,6 +192,11 @@ fn dotted(key: &str, mut value: &Raw) -> String {
     parts.join(".").chars().take(MAX_KEY).collect()
 }
 
+/// Returns whether `text` begins like a table or list of TOML or JSON.
+fn is_bracketed(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '['])
+}
+
 impl TextTable {
     fn read_entry(&self, key: &str, value: &Raw, reader: &mut Reader) -> Option<String> {
         if key.is_empty() || key.len() > MAX_KEY || key.contains('\0') {
@@ -242,6 +247,13 @@ impl ValueKind<BTreeMap<String, String>> for TextTable {
     }
 
     fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<BTreeMap<String, String>> {
+        if matches!(raw, Raw::Text(text) if is_bracketed(text)) {
+            reader.fault(
+                "is a string in braces or brackets, not a table; on the command line, write \
+                 KEY=VALUE,KEY=VALUE",
+            );
+            return None;
+        }
         let Raw::Table(entries) = raw else {
             return self.refuse(raw, reader);
         };
@@ -277,6 +289,10 @@ impl ValueKind<BTreeMap<String, String>> for TextTable {
     /// Parses comma-separated `KEY=VALUE` pairs. A value that contains a comma can only be set in a
     /// manifest or in JSON.
     fn read_flag(&self, text: &str) -> Raw {
+        if is_bracketed(text) {
+            // Splitting would make the opening brace part of the first key.
+            return Raw::text(text);
+        }
         let parts = text
             .split(',')
             .map(str::trim)
