@@ -179,7 +179,7 @@ pub(crate) struct AlterQueueArgs {
     /// The attributes to change.
     #[command(flatten)]
     pub(crate) attributes: Attributes<OfQueue>,
-    /// Reset this attribute to the manifest's value or the default; may be repeated
+    /// Reset an attribute to the manifest's value or the default, or remove one key of a table
     #[arg(long, value_name = "NAME")]
     pub(crate) reset: Vec<String>,
 }
@@ -255,7 +255,7 @@ pub(crate) struct AlterProcessArgs {
     /// The attributes to change.
     #[command(flatten)]
     pub(crate) attributes: Attributes<OfProcess>,
-    /// Reset this attribute to the manifest's value or the default; may be repeated
+    /// Reset an attribute to the manifest's value or the default, or remove one key of a table
     #[arg(long, value_name = "NAME")]
     pub(crate) reset: Vec<String>,
 }

@@ -38,7 +38,7 @@ pub use database::{DATABASE_ATTRIBUTES, DatabaseAttributes, DatabaseDefinition, 
 pub use fault::{Fault, NEXT_FAULT, list_faults, nearest, split_joined_faults};
 pub use layered::{Layered, Origin, ProcessDefinition, QueueDefinition};
 pub use origin::WebOrigin;
-pub use parts::{dropped_parts, dropped_parts_prefix, split_part, with_part};
+pub use parts::{dropped_parts, dropped_parts_prefix, overridden_parts, split_part, with_part};
 pub use pattern::Pattern;
 pub use pool::Pool;
 pub use process::{

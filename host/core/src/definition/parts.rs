@@ -135,12 +135,7 @@ pub fn dropped_parts(
         if dropped.is_empty() {
             continue;
         }
-        let named = dropped.iter().take(MAX_NAMED);
-        let named = Vec::from_iter(named.map(|(_, shown)| shown.as_str())).join(", ");
-        let more = match dropped.len().saturating_sub(MAX_NAMED) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
+        let named = bounded_list(&Vec::from_iter(dropped.into_iter().map(|(_, shown)| shown)));
         let hint = match *attribute {
             _ if kept.is_empty() => String::new(),
             SCHEDULE => "; to change one field and keep the schedule's other fields, name the \
@@ -152,9 +147,40 @@ pub fn dropped_parts(
             _ => "; list every entry that should stay".to_owned(),
         };
         let prefix = dropped_parts_prefix(attribute);
-        warnings.push(format!("{prefix} {named}{more}{hint}"));
+        warnings.push(format!("{prefix} {named}{hint}"));
     }
     warnings
+}
+
+/// Returns each table attribute in which `effective` differs from an entry of `manifest`, with the
+/// keys of those entries as a list for display. Both arguments hold all attribute values.
+#[must_use]
+pub fn overridden_parts(
+    manifest: &[(&'static str, Raw)],
+    effective: &[(&'static str, Raw)],
+) -> Vec<(&'static str, String)> {
+    let mut overridden = Vec::new();
+    for ((attribute, wanted), (_, actual)) in manifest.iter().zip(effective) {
+        if !TABLES.contains(attribute) {
+            continue;
+        }
+        let (mut parts, actual) = (entries(attribute, wanted), entries(attribute, actual));
+        parts.retain(|part| !actual.contains(part));
+        let keys = Vec::from_iter(parts.iter().map(|(key, _)| cut_text(key)));
+        if !keys.is_empty() {
+            overridden.push((*attribute, bounded_list(&keys)));
+        }
+    }
+    overridden
+}
+
+/// Joins the first [`MAX_NAMED`] labels, and counts the others.
+fn bounded_list(labels: &[String]) -> String {
+    let (named, others) = labels.split_at(labels.len().min(MAX_NAMED));
+    match others.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
 }
 
 /// Returns the opening words of the warning about entries removed from `attribute` (see

@@ -34,6 +34,7 @@ mod lost_settings;
 pub(crate) mod machines;
 pub mod main_loop;
 pub(crate) mod notes;
+mod overridden_tables;
 mod overridden_trigger;
 pub mod plugins;
 pub(crate) mod progress_alarms;

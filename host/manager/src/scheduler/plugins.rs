@@ -19,6 +19,7 @@ use super::definitions::processes::stage_process_removal;
 use super::exchanges::{check_subscriptions, with_manifest_routing};
 use super::lost_settings::lost_settings;
 use super::main_loop::Manager;
+use super::overridden_tables;
 use super::overridden_trigger::warn_of_overridden_triggers;
 use super::staged::Staged;
 use super::task_table::{ActiveTask, is_outdated};
@@ -152,11 +153,12 @@ impl Manager {
         let mut queues = left_out(catalog, process, definitions);
         queues.extend(claimed);
         refuse_backout_cycles(catalog, &queues)?;
-        let lost = lost_settings(catalog, &processes, &queues);
+        let mut warnings = lost_settings(catalog, &processes, &queues);
+        warnings.extend(overridden_tables::of_all(&processes, &queues));
         let plugin = update.name.clone();
         let staged = self.stage_definitions(processes, queues, now);
         let staged = staged.after(move |_, _| {
-            for warning in lost {
+            for warning in warnings {
                 tracing::warn!(%plugin, "{warning}");
             }
         });

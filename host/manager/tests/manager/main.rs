@@ -40,6 +40,7 @@ mod memory;
 mod one_thread;
 mod orders;
 mod outages;
+mod overridden_tables;
 mod pipelines;
 mod placement;
 mod plugins;

@@ -12,6 +12,7 @@ use crate::contract::status::ProcessView;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::failure_views::with_failures;
+use crate::scheduler::overridden_tables;
 
 /// Returns the view of a process definition.
 pub(in crate::scheduler) fn process_view(
@@ -31,6 +32,7 @@ pub(in crate::scheduler) fn process_view(
     let running = tasks.filter(|task| task.process == *name).count();
     let warnings = entry.definition.warnings();
     let warnings = warnings.iter().map(ToString::to_string);
+    let warnings = warnings.chain(overridden_tables::of_process(name, &entry.definition));
     Ok(ProcessView {
         name: name.clone(),
         component,

@@ -18,6 +18,7 @@ use crate::scheduler::catalog::Catalog;
 use crate::scheduler::declared::warnings::declaration_warnings;
 use crate::scheduler::failure_views::{Urgency, urgency};
 use crate::scheduler::main_loop::Manager;
+use crate::scheduler::overridden_tables;
 use crate::scheduler::overridden_trigger::overridden_trigger_warning;
 use crate::scheduler::unserved::unserved_warning;
 
@@ -188,6 +189,7 @@ fn queue_warnings(catalog: &Catalog, entry: &QueueEntry, unserved: Option<String
     let control = control_warning(entry);
     let mut warnings: Vec<String> = unserved.into_iter().chain(cron).chain(control).collect();
     warnings.extend(overridden_trigger_warning(catalog, entry));
+    warnings.extend(overridden_tables::of_queue(&entry.name, &entry.definition));
     warnings.extend(output_warning(catalog, entry));
     warnings.extend(backout_warning(catalog, entry));
     if schedule.is_some()
