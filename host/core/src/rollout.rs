@@ -3,8 +3,9 @@
 //! back.
 //!
 //! A message that fails on the next version is retried on the current one. That comparison
-//! distinguishes a bad version from a bad message, and the two failure rates distinguish it from a
-//! flaky service.
+//! distinguishes a bad version from a bad message, and the two failure rates keep a flaky service
+//! from causing a rollback. The rates never justify a promotion, because an outage or the retries
+//! of one message can raise the rate of only one version.
 
 use std::collections::BTreeSet;
 
@@ -242,12 +243,11 @@ impl Tally {
             return Verdict::TakeBack(format!("{} ({})", regressions(), self.evidence()));
         }
         let missing = u64::from(policy.messages).saturating_sub(self.next.handled);
-        let is_worse = self.next.failure_rate() > self.current.failure_rate();
         Verdict::Wait(match policy.time {
             _ if policy.share == 0 => {
                 "an operator to set the process's rollout.share attribute above 0".to_owned()
             }
-            _ if self.regressions > 0 && is_worse => {
+            _ if self.regressions > 0 => {
                 format!(
                     "an operator to promote or roll back the new version, because \
                     {}",
@@ -264,6 +264,12 @@ impl Tally {
             }
             Some(_) => return Verdict::Promote,
         })
+    }
+
+    /// Returns whether `rollout.time` has passed, and a regression prevents the promotion.
+    #[must_use]
+    pub fn is_blocked(&self, policy: &Policy) -> bool {
+        self.regressions > 0 && policy.time.is_some_and(|time| self.time >= time)
     }
 
     /// Returns the counters by which [`Progress::is_stalled`] compares two points in time.

@@ -299,11 +299,11 @@ alarms! {
         "to find out why the host keeps stopping, read its log and its supervisor's log, and check \
          for out-of-memory kills and failed health checks. Look for stalled queues with oncue \
          queue list. This alarm clears when the host has run for six minutes";
-    /// A rollout cannot finish, because the plugin's new version gets none of the messages.
+    /// A rollout cannot finish, because the new version gets no messages or has a regression.
     RolloutStalled = "rollout-stalled",
-        "all messages of a group go to the same version, so a small share may select none of a few \
-         groups. Raise the process's rollout.share attribute, or end the rollout with oncue plugin \
-         promote {name} or oncue plugin rollback {name}";
+        "compare the versions with oncue plugin show {name}, then end the rollout with oncue \
+         plugin promote {name} or oncue plugin rollback {name}. If the new version gets no \
+         messages, its share may select none of a few groups; raise rollout.share";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.

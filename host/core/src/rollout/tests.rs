@@ -62,9 +62,12 @@ fn returned_groups_are_bounded_and_none_is_forgotten() {
 }
 
 #[test]
-fn bad_messages_and_a_flaky_service_are_not_held_against_the_next_version() {
+fn bad_messages_and_a_flaky_service_cause_no_rollback() {
     assert_eq!(verdict((900, 0), (100, 30), 0), Verdict::Promote);
-    assert_eq!(verdict((900, 100), (100, 10), 9), Verdict::Promote);
+    assert!(matches!(
+        verdict((900, 100), (100, 10), 9),
+        Verdict::Wait(_)
+    ));
     assert!(matches!(
         verdict((900, 100), (100, 15), 14),
         Verdict::Wait(_)
@@ -74,6 +77,7 @@ fn bad_messages_and_a_flaky_service_are_not_held_against_the_next_version() {
 #[test]
 fn a_worse_version_is_never_promoted_and_a_clearly_worse_one_is_taken_back() {
     assert!(matches!(verdict((9000, 0), (1000, 2), 2), Verdict::Wait(_)));
+    assert!(matches!(verdict((100, 60), (100, 2), 2), Verdict::Wait(_)));
     assert!(matches!(verdict((0, 0), (0, 3), 3), Verdict::TakeBack(_)));
     assert!(matches!(
         verdict((900, 100), (70, 30), 20),

@@ -2,7 +2,7 @@
 //! plugins directory announces, evaluates them periodically and reports the results. The plugins
 //! directory saves the counters and promotes or withdraws the new version.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_core::alarm::Alarm;
@@ -29,26 +29,25 @@ const REPORT_PERIOD: Millis = 10_000;
 pub(crate) struct Rollouts {
     all: BTreeMap<PluginName, Entry>,
     directory: mpsc::Sender<PluginCommand>,
-    /// The plugins whose `rollout-stalled` alarm is raised, even if the rollout has just ended.
-    stalled: BTreeSet<PluginName>,
+    /// The cause of each raised `rollout-stalled` alarm, even if the rollout has just ended.
+    stalled: BTreeMap<PluginName, &'static str>,
 }
 
 /// Evaluates every rollout, and raises or clears `rollout-stalled`. Called periodically.
 pub(super) fn check_rollouts(cx: &mut Context, now: Timestamp) {
     let rollouts = &mut cx.catalog.rollouts;
     rollouts.judge(cx.ran);
-    let stalled: BTreeSet<PluginName> = (rollouts.all.iter())
-        .filter(|(_, entry)| entry.is_stalled())
-        .map(|(plugin, _)| plugin.clone())
+    let stalled: BTreeMap<PluginName, &str> = (rollouts.all.iter())
+        .filter_map(|(plugin, entry)| Some((plugin.clone(), entry.stall_cause()?)))
         .collect();
     let before = std::mem::replace(&mut rollouts.stalled, stalled.clone());
-    for plugin in before.symmetric_difference(&stalled) {
-        let detail = stalled.contains(plugin).then(|| {
-            format!(
-                "the rollout of plugin \"{plugin}\" is stalled, because the current version \
-                 receives all messages and the new version none"
-            )
-        });
+    let added = stalled.keys().filter(|it| !before.contains_key(*it));
+    let changed = before
+        .keys()
+        .filter(|it| before.get(*it) != stalled.get(*it));
+    for plugin in added.chain(changed) {
+        let detail = (stalled.get(plugin))
+            .map(|cause| format!("the rollout of plugin \"{plugin}\" is stalled, because {cause}"));
         let subject = Subject::Plugin(plugin.clone());
         cx.set_alarm(subject, Alarm::RolloutStalled, detail, now);
     }
@@ -96,10 +95,15 @@ impl Entry {
         }
     }
 
-    fn is_stalled(&self) -> bool {
+    /// Returns why the rollout cannot finish by itself, or `None` if it may.
+    fn stall_cause(&self) -> Option<&'static str> {
         let status = self.rollout.status.lock();
+        if status.share() > 0 && status.tally.is_blocked(&status.policy) {
+            return Some("the new version failed on a message that the current version handled");
+        }
         let progress = status.tally.progress();
-        progress.is_stalled(self.last_advance, &status.policy)
+        (progress.is_stalled(self.last_advance, &status.policy))
+            .then_some("the current version receives all messages and the new version none")
     }
 
     fn view(&self) -> RolloutView {
@@ -135,7 +139,7 @@ impl Rollouts {
         Self {
             all: BTreeMap::new(),
             directory,
-            stalled: BTreeSet::new(),
+            stalled: BTreeMap::new(),
         }
     }
 

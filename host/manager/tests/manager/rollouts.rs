@@ -254,3 +254,29 @@ fn a_rollout_whose_share_selects_no_group_raises_an_alarm() {
     rig.advance(2000);
     assert_eq!(rig.queue("in").alarms, ["rollout-stalled"]);
 }
+
+#[test]
+fn one_regression_leaves_the_decision_to_an_operator_and_raises_an_alarm() {
+    let mut rig = Rig::new();
+    roll_out(&mut rig, &[("rollout.share", "50"), ("rollout.time", "1s")]);
+    rig.process("p", &[("rollout.messages", "5")]);
+    let mut has_regressed = false;
+    run(&mut rig, &["outage"; 40], |side, _| match side {
+        Side::Current => trapped(),
+        Side::Next => CallEnd::Ok,
+    });
+    run(&mut rig, &["x"; 40], |side, _| {
+        match side == Side::Next && !std::mem::replace(&mut has_regressed, true) {
+            true => trapped(),
+            false => CallEnd::Ok,
+        }
+    });
+    rig.advance(2000);
+    let view = view(&mut rig);
+    assert!(view.current.failed > view.next.failed, "{view:?}");
+    assert!(view.waits_for.starts_with("an operator"), "{view:?}");
+    assert!(rig.alarm("rollout-stalled").is_some());
+    rig.process("p", &[("rollout.share", "0")]);
+    rig.advance(2000);
+    assert!(rig.alarm("rollout-stalled").is_none());
+}
