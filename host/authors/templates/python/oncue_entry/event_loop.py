@@ -225,10 +225,28 @@ class _Loop(asyncio.BaseEventLoop):
         executor = executor or self._default_executor
         future = executor.submit(func, *args) if executor else None
 
-        async def call() -> Any:
+        def result() -> Any:
             return future.result() if future else self._workers.run(lambda: func(*args))
 
-        return self.create_task(call())
+        async def call() -> Any:
+            try:
+                await asyncio.sleep(0)
+            except asyncio.CancelledError:
+                # A thread would already have started the function.
+                if not future:
+                    result()
+                raise
+            return result()
+
+        # A coroutine that has not started cannot catch its cancellation.
+        (started := call()).send(None)
+        return self.create_task(started)
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        # A custom handler can log the error, but cannot finish the work that failed.
+        if self.get_exception_handler():
+            self.default_exception_handler(context)
+        super().call_exception_handler(context)
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
         if error := context.get("exception"):
