@@ -233,6 +233,7 @@ impl Matrix {
             ("forwards later", "forward takes only"),
             ("counts 5", "decode them"),
             ("sorts 10", "no locales"),
+            ("captures x", "use the result of exec"),
         ] {
             self.fails(body, "trapped", words);
         }

@@ -58,6 +58,17 @@ String.prototype.localeCompare = function (other, locale, options) {
   throw new RangeError("localeCompare has no locales or options here; compare keys of your own");
 };
 
+// The engine lacks the legacy properties that describe the last match, so they would be undefined.
+const LAST_MATCH = ["input", "lastMatch", "lastParen", "leftContext", "rightContext"];
+for (const name of [...LAST_MATCH, ...Array.from("123456789_&+`'", (it) => `$${it}`)]) {
+  Object.defineProperty(RegExp, name, {
+    configurable: true,
+    get() {
+      throw new TypeError(`RegExp.${name} does not exist here; use the result of exec or match`);
+    },
+  });
+}
+
 // The engine's own uses the engine's promises. Each item is awaited before the next is requested.
 Array.fromAsync = (items, map = undefined, receiver = undefined) =>
   new Promise((resolve, reject) => {
