@@ -110,6 +110,17 @@ impl Matrix {
         assert_eq!(self.host.depth(OUTPUT), 0, "{body:.40}");
     }
 
+    /// Asserts that a message commits one put, and that its task logs a warning with `words`.
+    #[track_caller]
+    fn warns(&self, body: &str, words: &str) {
+        let (_, record) = self.ends(body, "committed");
+        let log = record["cost"]["log-tail"].to_string();
+        assert!(log.contains(words), "{body}: no {words:?} in {record}");
+        assert_eq!(self.host.depth(OUTPUT), 1, "{body}");
+        let cleared = self.host.post("/v1/queues/matrix.out/clear", b"");
+        cleared.expect(200);
+    }
+
     /// The cases that end alike in every language.
     fn common(&self) {
         let (id, _) = self.ends("module Ada", "retry");
@@ -243,6 +254,7 @@ impl Matrix {
 
     fn javascript_time_outs_work(&self) {
         assert_eq!(self.answer("races won"), "won");
+        self.warns("fails-late debit", "no credit");
         self.fails("loses-race x", "trapped", "due past the deadline");
         self.fails("times-race x", "trapped", "due past the deadline");
         self.fails("leaves-timer x", "trapped", "(slips.js:");
@@ -276,6 +288,7 @@ impl Matrix {
         ] {
             self.fails(&format!("{case} x"), "trapped", "await or cancel it");
         }
+        self.warns("run-gather-caught debit", "cancels an unfinished task");
         self.fails("race-in-child paid", "trapped", "refund()");
         self.fails("race-gather x", "trapped", "left a task pending");
         self.fails("interrupted-constructed x", "trapped", "CancelledError");

@@ -29,6 +29,7 @@ fn import_then(lines: &str, script: &str) -> Result<(), String> {
         def copy(*checks): return list(checks)";
     write("../bus.py", bus);
     write("../billing.py", "import os\nos.getenv('BILLING_MODE')");
+    write("../tuning.py", "import os\nos.environ['TUNING'] = 'on'");
     write("../orjson.cpython-39-darwin.so", "");
     let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
     write("app.py", &app);
@@ -253,4 +254,22 @@ fn a_variable_that_a_package_read_at_build_time_is_reported_if_it_is_set() {
     let said = start("BILLING_MODE");
     assert!(said.contains("billing read BILLING_MODE"), "{said}");
     assert_eq!(start("OTHER"), "");
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn variables_and_seeds_that_are_set_at_import_reach_each_instance() {
+    require(&["python3"]);
+    // componentize-py does this when an instance starts.
+    let reset = "import os, random\nos.environ.clear()\nrandom.seed()";
+    for (lines, check) in [
+        ("os.environ['MODE'] = 'test'", "os.getenv('MODE') == 'test'"),
+        ("import tuning", "os.getenv('TUNING') == 'on'"),
+        ("import random\nrandom.seed(4)", "random.random() == first"),
+    ] {
+        let first = "first = random.Random(4).random()";
+        let script = format!("snapshot.end_build()\n{reset}\nsnapshot.handler('OnMessage')");
+        let script = format!("{script}\n{first}\nassert {check}");
+        assert_eq!(import_then(lines, &script), Ok(()), "{lines}");
+    }
 }

@@ -111,7 +111,10 @@ export class Promise {
     unhandled.delete(this);
     if (this.#state !== "pending") return enqueue(leftover, frame, react);
     frame?.waitFor(this.#frame);
-    return void this.#reactions.push({ owner: leftover, number: unit.number, frame, react });
+    const reaction = { owner: leftover, number: unit.number, frame, react };
+    // Each field costs fuel, so this one is set only when it is needed.
+    if (Frame.current?.isCombinator) reaction.combinator = Frame.current;
+    return void this.#reactions.push(reaction);
   }
 
   /** Calls one of the language's combinators, whose result waits for all of its operands. */
@@ -199,12 +202,24 @@ export class Promise {
     }
   }
 
+  /** Logs a failure of the project's own code that only settled combinators would receive. */
+  #warnIfDiscarded() {
+    const { place } = this.#frame;
+    if (!place || !this.#reactions.every((it) => it.combinator?.isSettled)) return;
+    console.warn(
+      `the callback or async function at ${place} failed after its Promise.all, race or any had ` +
+        "settled, so its work may be incomplete and this error is discarded:",
+      this.#value,
+    );
+  }
+
   #settle(state, value) {
     this.#state = state;
     this.#value = value;
     if (state === "rejected" && this.#reactions.length === 0) unhandled.set(this, value);
     this.#frame.settle();
     if (this.#reactions.length === 0) return;
+    if (state === "rejected") this.#warnIfDiscarded();
     for (const { owner, number, frame, react } of this.#reactions.splice(0)) {
       enqueue(owner ?? leftoverFor(number, frame, this.#frame), frame, react);
     }

@@ -380,7 +380,16 @@ class _Runner(asyncio.Runner):  # type: ignore[misc]
         if raised is None:
             self.close()
         else:
+            self._warn_of_cancellations()
             super().close()
+
+    def _warn_of_cancellations(self) -> None:
+        # The caller may catch the exception, and then commit the first half of these tasks' work.
+        if isinstance(self._loop, _Loop) and not isinstance(self, _HandlerRunner):
+            for task in asyncio.all_tasks(self._loop):
+                if _is_own_task(task) and not _is_cancelling(task):
+                    warning = "asyncio.run raised an exception, and cancels an unfinished task"
+                    print(f"warning: {warning}: {task!r}", file=sys.stderr)
 
     def _settle_tasks(self, loop: _Loop) -> None:
         problem = "asyncio.run or a Runner ended while a task was pending"

@@ -30,11 +30,13 @@ DATE_CLOCKS = {"now", "utcnow", "today"}
 SHARED_GENERATOR = vars(random)["_inst"]
 SEED = random.Random.seed.__code__
 READS_ENVIRONMENT = (type(os.environ).__getitem__.__code__, type(os.environ).__iter__.__code__)
+SETS_VARIABLE = type(os.environ).__setitem__.__code__
 URANDOM = os.urandom
 # The unqualified names of the native functions whose results vary.
 VARYING = {"random", "getrandbits", "urandom"} | CLOCKS | DATE_CLOCKS
 # The unqualified names of all functions that `Snapshot._observe` looks for.
-OBSERVED = {"seed", "_getpid", "__getitem__", "__iter__", "open"} | VARYING | stale.LOGGING_CALLS
+OBSERVED = {"seed", "_getpid", "__getitem__", "__setitem__", "__iter__", "open"}
+OBSERVED |= VARYING | stale.LOGGING_CALLS
 
 
 def _importing(frame: FrameType | None) -> str:
@@ -79,6 +81,8 @@ class Snapshot:
         self._fork_aware: set[str] = set()
         # The variables that installed packages read at import: the package, and the value it got.
         self._variables: dict[str, tuple[str, str | None]] = {}
+        # The variables that installed packages set at import. An instance starts without them.
+        self._defaults: dict[str, str] = {}
         self._pid = 1
         vars(os).update(getpid=self._getpid)
         exits.install()
@@ -148,15 +152,13 @@ class Snapshot:
         if (frame.f_code.co_name if called is None else called.__name__) not in OBSERVED:
             return
         if event == "call" and frame.f_code is SEED:
-            # A seed of the author's own is meant to repeat.
-            if frame.f_locals["a"] is None:
-                self._generators.add(frame.f_locals["self"])
-            else:
-                self._generators.discard(frame.f_locals["self"])
+            self._note_seed(frame)
         elif event == "call" and frame.f_code is Snapshot._getpid.__code__:
             self._note(frame, self._fork_aware)
         elif event == "call" and frame.f_code in READS_ENVIRONMENT:
             self._note_variable(frame)
+        elif event == "call" and frame.f_code is SETS_VARIABLE:
+            self._note_assignment(frame)
         elif event == "c_call" and self._is_draw(called):
             self._note(frame, self._drawing)
         elif event == "c_call" and _is_clock(called):
@@ -182,6 +184,22 @@ class Snapshot:
             self._varies = True
         elif packages is not None and package not in sys.stdlib_module_names:
             packages.add(package)
+
+    def _note_seed(self, frame: FrameType) -> None:
+        generator = frame.f_locals["self"]
+        if frame.f_locals["a"] is None:
+            self._generators.add(generator)
+            return
+        # An explicit seed is meant to repeat, but componentize-py reseeds the shared generator.
+        self._generators.discard(generator)
+        if generator is SHARED_GENERATOR:
+            self._note(frame)
+
+    def _note_assignment(self, frame: FrameType) -> None:
+        if _importing(frame) in imports.own:
+            self._varies = True
+        elif frame.f_locals["self"] is os.environ:
+            self._defaults[frame.f_locals["key"]] = frame.f_locals["value"]
 
     def _note_variable(self, frame: FrameType) -> None:
         packages: set[str] = set()
@@ -237,6 +255,8 @@ class Snapshot:
                 generator.seed()
             if self._variables:
                 self._warn_of_missed_variables()
+            for name, value in self._defaults.items():
+                os.environ.setdefault(name, value)
             if self._varies:
                 self._import_anew()
         return self._handlers[class_name]
