@@ -11,7 +11,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::attributes::{AttributeValues, attribute_values, required_changes};
+pub use self::attributes::{
+    AttributeValues, attribute_values, process_values, required_changes, required_process_changes,
+};
 use crate::definition::{ProcessAttributes, QueueAttributes};
 use crate::names::{ManagerName, QueueName};
 use crate::quantity::{format_bytes, number_of};
@@ -213,6 +215,10 @@ pub struct Precautions {
     /// The queue's attributes on the queue manager that it is moving from. Empty if that manager
     /// does not report them.
     pub attributes: AttributeValues,
+    /// The [compared attributes](process_values) of the queue's process on the source queue
+    /// manager. Empty if the queue has no process, or if that manager does not report them.
+    #[serde(skip_serializing_if = "AttributeValues::is_empty")]
+    pub process: AttributeValues,
 }
 
 impl Precautions {

@@ -48,7 +48,8 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
             "a forced move can repeat a handler's request. Messages of queue \"{name}\" get new \
              ids at queue manager \"{to}\", so a retry looks like a new message. This affects \
              messages that are being handled or are waiting for a retry. To prevent duplicates, \
-             finish or remove those messages first"
+             finish or remove those messages first. If the queue has a schedule, a scheduled run \
+             may be dropped or repeated"
         ));
         context.screen.confirm(&what, name, args.yes)?;
     }

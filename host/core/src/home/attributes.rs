@@ -1,4 +1,4 @@
-//! Compares a queue's attributes at its old and new home before a move.
+//! Compares the attributes of a queue and its process at the old and new home before a move.
 //!
 //! A difference prevents the move if it could lose, duplicate, reorder or stop messages, loosen a
 //! limit on the queue's target, or turn off an alarm about waiting messages. Other differences,
@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 
 use crate::definition::{
-    Delivery, Patch, QueueAttributes, QueuePatch, Rearm, TargetAttributes, TriggerType,
+    Delivery, Patch, ProcessAttributes, QueueAttributes, QueuePatch, Rearm, TargetAttributes,
+    TriggerType,
 };
 use crate::names::QueueName;
 
@@ -19,6 +20,19 @@ pub type AttributeValues = BTreeMap<String, String>;
 /// An attribute's name, and whether that attribute prevents a queue move because the destination
 /// has an incompatible value.
 type Check = (&'static str, bool);
+
+/// The process attributes whose absence loses data or removes a safeguard without any error.
+///
+/// Resource limits and the handler's own settings, such as `config`, may differ between queue
+/// managers. Other grants are not compared, because a denied operation returns an error.
+const COMPARED_PROCESS_ATTRIBUTES: [&str; 6] = [
+    "output",
+    "path",
+    "grants.database",
+    "runs-on",
+    "rollout.share",
+    "recordings",
+];
 
 /// Converts a queue's attributes to strings. Before the queue moves to another queue manager, they
 /// are sent there to be compared with that manager's settings.
@@ -69,6 +83,41 @@ pub fn required_changes(source: &AttributeValues, new: &QueueAttributes) -> Vec<
             _ if value.contains(' ') => format!("set {name}=\"{value}\""),
             _ => format!("set {name}={value}"),
         }));
+    }
+    changes
+}
+
+/// Returns the values of the process attributes that are compared before a queue move.
+#[must_use]
+pub fn process_values(attributes: &ProcessAttributes) -> AttributeValues {
+    let entries = attributes.entries().into_iter();
+    entries
+        .filter(|(name, _)| COMPARED_PROCESS_ATTRIBUTES.contains(name))
+        .map(|(name, value)| (name.to_owned(), value.to_string()))
+        .collect()
+}
+
+/// Compares the process of a moving queue at the source (`source`) and the destination (`new`).
+/// Returns an instruction for each attribute that must change at the destination.
+///
+/// `output` must name the same queue. The other attributes only need to be set, because values such
+/// as labels and database names are specific to a queue manager.
+#[must_use]
+pub fn required_process_changes(source: &AttributeValues, new: &ProcessAttributes) -> Vec<String> {
+    let defaults = process_values(&ProcessAttributes::default());
+    let mut changes = Vec::new();
+    for (name, own) in process_values(new) {
+        let Some(value) = source.get(&name).filter(|value| **value != own) else {
+            continue;
+        };
+        let is_unsafe = match name.as_str() {
+            // The destination may address the source's queue "results" as "results@source".
+            "output" => value.split('@').next() != own.split('@').next(),
+            _ => defaults.get(&name) == Some(&own),
+        };
+        if is_unsafe {
+            changes.push(format!("set {name} to \"{value}\" in the queue's process"));
+        }
     }
     changes
 }

@@ -27,7 +27,7 @@ impl Manager {
                 answering(self.order_move(&queue, order, agreement, now), answer)
             }
             HomeOrder::Users(queue, answer) => {
-                let wait = homes.wait_before_step(cx, targets, &queue);
+                let wait = homes.wait_before_step(cx, targets, &self.schedules, &queue);
                 answering(wait.map(at_once), answer)
             }
             HomeOrder::Advance(queue, before, part, phase, answer) => {

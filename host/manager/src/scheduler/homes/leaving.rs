@@ -11,7 +11,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
 use super::MAX_MOVES;
-use super::safeguards::{plugin_with_state, precautions_of, refused};
+use super::safeguards::{check_no_overdue_run, plugin_with_state, precautions_of, refused};
 use super::strays::removal;
 use crate::contract::error::ApiError;
 use crate::contract::home::{Agreement, MoveOrder, Shipped};
@@ -79,6 +79,7 @@ impl Manager {
             }
             None => {
                 self.shared.check_confirmed(queue)?;
+                check_no_overdue_run(&self.shared, &self.schedules, entry)?;
                 let needs = needs_of(&self.cx.catalog, &self.targets, entry, &order)?;
                 let Some(Agreement { turn, safeguards }) = agreement else {
                     return Ok(at_once(Some(needs)));

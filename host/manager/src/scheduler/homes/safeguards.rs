@@ -1,5 +1,6 @@
 //! Checks that moving a queue to another manager does not undo a pause, a limit, a plugin rollback
-//! or the order of a message group, and does not repeat a handler's request.
+//! or the order of a message group, does not drop a scheduled run or a handler's output, and does
+//! not repeat a handler's request.
 //!
 //! None of these is transferred to the destination, so the move is refused or delayed until it is
 //! safe.
@@ -8,13 +9,16 @@ use std::sync::Arc;
 
 use oncue_core::canary::canary;
 use oncue_core::code::Code;
-use oncue_core::definition::{QueueAttributes, TargetAttributes};
+use oncue_core::definition::{ProcessAttributes, QueueAttributes, TargetAttributes};
 use oncue_core::home::{
-    MovePhase, Precautions, Safeguard, Safeguards, attribute_values, required_changes,
+    MovePhase, Precautions, Safeguard, Safeguards, attribute_values, process_values,
+    required_changes, required_process_changes,
 };
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::queue_table::QueueEntry;
+use oncue_core::schedule::on_clocks_of;
+use oncue_core::time::Timestamp;
 use oncue_core::trigger::gate::Control;
 use oncue_store::{MessageState, StoreError};
 
@@ -30,6 +34,7 @@ use crate::queues::channel::blocked_groups::{any_blocker, any_outgoing_blocker};
 use crate::queues::databases::unsettled;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
+use crate::scheduler::schedules::Schedules;
 use crate::scheduler::targets::Targets;
 use crate::tasks::request_marks;
 
@@ -51,6 +56,7 @@ impl HomeTable {
         &mut self,
         cx: &Context,
         targets: &Targets,
+        schedules: &Schedules,
         queue: &QueueName,
     ) -> Result<Option<String>, ApiError> {
         if let Some(users) = users_of(cx, queue) {
@@ -74,6 +80,11 @@ impl HomeTable {
         }
         check_no_blocked_group(&cx.shared, queue)?;
         check_no_restored_message(&cx.catalog, entry)?;
+        // The destination suspends its schedule before the switchover begins, so it makes up for a
+        // run that falls due during the switchover.
+        if record.phase != MovePhase::Switching {
+            check_no_overdue_run(&cx.shared, schedules, entry)?;
+        }
         if record.parts > 0 {
             return Ok(None);
         }
@@ -107,6 +118,11 @@ fn effective_attributes(targets: &Targets, entry: &QueueEntry) -> QueueAttribute
         };
     }
     attributes
+}
+
+fn process_of<'a>(catalog: &'a Catalog, entry: &QueueEntry) -> Option<&'a ProcessAttributes> {
+    let process = catalog.processes.get(entry.attributes.process.as_ref()?)?;
+    Some(&process.attributes)
 }
 
 fn safeguards_of(catalog: &Catalog, targets: &Targets, entry: &QueueEntry) -> Safeguards {
@@ -217,6 +233,9 @@ pub(super) fn precautions_of(
         reuses_state: order.reuse_state,
         is_declared: is_declared(&catalog.shared, queue),
         attributes: attribute_values(&effective_attributes(targets, entry)),
+        process: process_of(catalog, entry)
+            .map(process_values)
+            .unwrap_or_default(),
     })
 }
 
@@ -250,6 +269,30 @@ fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<()
          the destination would deliver that group out of order. First redrive or discard the \
          queue's dead letters",
         blocker = blocker.id
+    );
+    Err(refused(queue, why))
+}
+
+/// Fails if the queue's schedule has a run that is due but has not been put. A schedule's progress
+/// does not move with its queue, so the destination might never make that run.
+pub(super) fn check_no_overdue_run(
+    shared: &ManagerState,
+    schedules: &Schedules,
+    entry: &QueueEntry,
+) -> Result<(), ApiError> {
+    let queue = &entry.name;
+    // Searching from the epoch finds the first run that is not complete, even if it is in the past.
+    let first = schedules.next(queue, Timestamp(0));
+    let overdue = first.filter(|first| *first <= shared.wall());
+    let (Some(first), Some(schedule)) = (overdue, &entry.attributes.schedule) else {
+        return Ok(());
+    };
+    let why = format!(
+        "the run scheduled for {time} is overdue, and the move could drop it. If the queue or the \
+         host is paused, resume it at both queue managers until the run has been put. Otherwise, \
+         see \"oncue alarms\" for why the put is refused. To give up the run instead, remove the \
+         schedule at the source",
+        time = on_clocks_of(schedule.zone, first).unwrap_or_default()
     );
     Err(refused(queue, why))
 }
@@ -333,9 +376,13 @@ pub(super) fn unmet_precautions(
     let own = safeguards_of(catalog, targets, entry);
     let missing = wanted.safeguards.difference(&own);
     let changes = required_changes(&wanted.attributes, &effective_attributes(targets, entry));
+    let process_changes = process_of(catalog, entry)
+        .map(|process| required_process_changes(&wanted.process, process))
+        .unwrap_or_default();
     let mut unmet: Vec<_> = missing
         .map(|it| it.instruction().to_owned())
         .chain(changes)
+        .chain(process_changes)
         .map(|change| {
             format!(
                 "you must first {change}, to match the source queue manager \

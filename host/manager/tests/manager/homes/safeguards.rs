@@ -120,6 +120,53 @@ fn a_move_is_refused_while_an_attribute_is_unsafe_at_the_new_home() {
 }
 
 #[test]
+fn a_move_is_refused_while_the_process_lacks_an_attribute_at_the_new_home() {
+    for (attribute, old, new) in [
+        ("output", "results", "results"),
+        ("path", "/hook", "/hook"),
+        ("grants.database", "ledger", "books"),
+        ("runs-on", "a", "b"),
+        ("rollout.share", "10", "5"),
+        ("recordings", "off", "off"),
+    ] {
+        let mut net = Net::new();
+        net.define("results", &[]);
+        net.at[A].plugin("p", &[(attribute, old)], &[("q", &[])]);
+        net.at[B].plugin("p", &[], &[("q", &[])]);
+        refused(net.order(A, to(B)), &format!("set {attribute} to"));
+        net.at[B].plugin("p", &[(attribute, new)], &[("q", &[])]);
+        net.order(A, to(B)).expect(attribute);
+    }
+}
+
+#[test]
+fn a_queue_does_not_move_away_from_an_overdue_scheduled_run() {
+    for is_under_way in [false, true] {
+        let mut net = Net::new();
+        net.define("q", &[("schedule", "0 * * * *")]);
+        pause(&mut net.at[A], true);
+        pause(&mut net.at[B], true);
+        if is_under_way {
+            net.order(A, to(B)).expect("no run is due yet");
+        }
+        net.at[A].advance(3_600_000);
+        if is_under_way {
+            net.run(10);
+            assert_eq!(net.phase(A), Some(MovePhase::Copying));
+        } else {
+            refused(net.order(A, to(B)), "is overdue");
+        }
+        pause(&mut net.at[A], false);
+        net.run(2);
+        if !is_under_way {
+            net.order(A, to(B)).expect("the run was put");
+        }
+        net.finish();
+        assert_eq!(net.at[B].bodies("q").len(), 1);
+    }
+}
+
+#[test]
 fn a_queue_moves_to_a_home_with_safer_or_harmless_differences() {
     let mut net = served_by_depth();
     net.at[A].define("q", &[("target.rate", "2/s"), ("default-expiry", "1h")]);
