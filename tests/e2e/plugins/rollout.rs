@@ -261,3 +261,16 @@ fn a_rollout_that_counts_no_calls_shows_no_counts() {
     );
     assert!(!page_at(&host, "/plugins/p").contains("Time per call"));
 }
+
+#[test]
+fn a_share_on_a_process_without_the_name_of_its_plugin_gets_a_warning() {
+    let (_home, host) = host_with_version_1();
+    let said = run(
+        &host,
+        "process define pay component=p.wasm rollout.share=10",
+        0,
+    );
+    assert!(said.contains("set them on process \"p\""), "{said}");
+    let said = run(&host, "process alter p rollout.share=10", 0);
+    assert!(!said.contains("warning"), "{said}");
+}

@@ -43,7 +43,26 @@ pub(in crate::scheduler) fn process_view(
         queues: bound.map(|entry| entry.name.clone()).collect(),
         attributes: (*entry.attributes).clone(),
         origins: origins(&entry.definition, PROCESS_ATTRIBUTES.iter().map(|a| a.name)),
-        warnings: warnings.chain(style_warning(entry)).collect(),
+        warnings: warnings
+            .chain(style_warning(entry))
+            .chain(rollout_warning(&cx.catalog, name, entry))
+            .collect(),
+    })
+}
+
+/// Returns a warning if a process sets `rollout.share`, but runs another process's plugin.
+fn rollout_warning(catalog: &Catalog, name: &ProcessName, entry: &ProcessEntry) -> Option<String> {
+    let file = entry.attributes.component_for(name);
+    let owner = match catalog.plugin_of(name) {
+        Some(plugin) => plugin.name.as_str(),
+        None => file.strip_suffix(".wasm").unwrap_or(&file),
+    };
+    (entry.attributes.rollout.share > 0 && owner != name.as_str()).then(|| {
+        format!(
+            "the rollout attributes of process \"{name}\" are ignored, so a new version may get \
+             all messages at once. A rollout follows the process that has the plugin's name; set \
+             them on process \"{owner}\""
+        )
     })
 }
 
