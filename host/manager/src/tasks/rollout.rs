@@ -1,10 +1,32 @@
 //! The state of a new plugin version's gradual rollout, which the scheduler and the plugin's tasks
 //! share.
 
-use oncue_core::rollout::{Policy, Tally, Verdict};
+use std::collections::BTreeSet;
+
+use oncue_core::message::MessageId;
+use oncue_core::rollout::{Policy, Regression, Tally, Ticket, Verdict};
 use parking_lot::Mutex;
 
 use crate::contract::task::ComponentVersion;
+
+/// The maximum number of messages in [`RolloutState::refused`]. They are normally retried at once,
+/// so an entry lasts only if its message is deleted meanwhile.
+const MAX_REFUSED: usize = 1024;
+
+/// A handler call that succeeded during a rollout. It counts only if its work commits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Success {
+    /// The new version handled `message`.
+    Next {
+        message: MessageId,
+        fuel: u64,
+        micros: u64,
+    },
+    /// The current version handled a message that the new version was not given.
+    Current { fuel: u64, micros: u64 },
+    /// The current version handled a message on which the new version had failed.
+    Fallback(Ticket, Regression),
+}
 
 /// The gradual rollout of a new plugin version. The scheduler and the plugin's tasks share it.
 #[derive(Debug)]
@@ -21,6 +43,9 @@ pub(crate) struct RolloutState {
     /// The reason why the new version is being rolled back, if it is. Once this is set, the new
     /// version gets no more messages.
     pub(crate) taken_back: Option<String>,
+    /// The messages whose work a database refused to commit for the new version. Their next
+    /// delivery goes to the current version.
+    pub(crate) refused: BTreeSet<MessageId>,
 }
 
 impl RolloutState {
@@ -31,6 +56,40 @@ impl RolloutState {
         } else {
             self.policy.share
         }
+    }
+
+    /// Counts a successful call whose work commits.
+    pub(crate) fn count(&mut self, success: Success) {
+        match success {
+            Success::Next { fuel, micros, .. } => self.tally.next.add(true, fuel, micros),
+            Success::Current { fuel, micros } => self.tally.current.add(true, fuel, micros),
+            Success::Fallback(ticket, regression) => {
+                self.tally.regressed(ticket, regression);
+                self.judge();
+            }
+        }
+    }
+
+    /// Counts a successful call whose work a database refused to commit. Returns whether the
+    /// current version gets the message next, in which case no failed attempt is due.
+    pub(crate) fn count_refused(&mut self, success: Success) -> bool {
+        match success {
+            Success::Next {
+                message,
+                fuel,
+                micros,
+            } => {
+                self.tally.next.add(false, fuel, micros);
+                if self.refused.len() >= MAX_REFUSED {
+                    self.refused.pop_first();
+                }
+                self.refused.insert(message);
+                return true;
+            }
+            Success::Current { fuel, micros } => self.tally.current.add(false, fuel, micros),
+            Success::Fallback(..) => {}
+        }
+        false
     }
 
     /// Evaluates the rollout and returns the verdict. A verdict to roll back is final.

@@ -94,7 +94,7 @@ fn run(
     rig.bodies("out")
 }
 
-fn view(rig: &mut Rig) -> RolloutView {
+pub(crate) fn view(rig: &mut Rig) -> RolloutView {
     let handle = rig.handle.clone();
     let mut plugins = rig
         .ask(handle.plugins().list(None, usize::MAX))

@@ -139,6 +139,8 @@ impl<'a, H: Handler> Drain<'a, H> {
     /// If `one_by_one` is true, waits for the store's commit instead of pipelining it.
     async fn run_sql_unit(&mut self, sql: &SqlWork, one_by_one: bool) -> Next {
         let session = self.session;
+        // Any calls that remain belong to a unit that was rolled back.
+        sql.rollout_successes.lock().clear();
         let count = match session.begin_sql_unit(sql, share(session)).await {
             Ok(count) => count,
             Err(error) => {

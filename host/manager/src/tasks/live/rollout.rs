@@ -1,7 +1,8 @@
 //! Calls the handler during a gradual rollout. The task runs the plugin's current version, and
 //! routes some calls to the new version. If the new version fails, its call is rolled back without
 //! counting an attempt or delaying the message. The current version is then called in the same unit
-//! of work, and its result decides the message's outcome.
+//! of work, and its result decides the message's outcome. If a database refuses to commit the new
+//! version's work, the current version gets the message in a later unit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +20,7 @@ use crate::queues::micros_of;
 use crate::tasks::handler::Handler;
 use crate::tasks::open_unit::Savepoint;
 use crate::tasks::progress::{backtrace, detail, is_guest_fault};
-use crate::tasks::rollout::Rollout;
+use crate::tasks::rollout::{Rollout, Success};
 
 impl Rollout {
     /// Handles one message during a gradual rollout, and returns the result of the last handler
@@ -39,8 +40,10 @@ impl Rollout {
     ) -> Result<CallReport, CommitError> {
         let header = &delivered.message.header;
         let ticket = Ticket::new(&self.next.digest, header.group.as_deref(), header.id);
-        let mut failure = None;
-        if self.side(ticket, delivered) == Side::Next && handler.choose(Side::Next) {
+        let was_refused = self.status.lock().refused.remove(&header.id);
+        let mut failure = was_refused.then_some(Outcome::Retry);
+        if !was_refused && self.side(ticket, delivered) == Side::Next && handler.choose(Side::Next)
+        {
             if let Some(trace) = &mut session.unit.lock().trace {
                 trace.ran_version(&self.next.digest);
             }
@@ -48,7 +51,15 @@ impl Rollout {
             let (report, micros) = timed_call(session, handler, delivered).await;
             session.runs_next_version.store(false, Ordering::Relaxed);
             if report.end == CallEnd::Ok {
-                self.status.lock().tally.next.add(true, report.fuel, micros);
+                let (message, fuel) = (header.id, report.fuel);
+                self.succeeded(
+                    session,
+                    Success::Next {
+                        message,
+                        fuel,
+                        micros,
+                    },
+                );
                 let remark = || format!("by {}", self.name());
                 session.progress.lock().remark(header.id, remark);
                 return Ok(report);
@@ -76,26 +87,49 @@ impl Rollout {
         handler.choose(Side::Current);
         session.has_request_conflict.store(false, Ordering::Relaxed);
         let (report, micros) = timed_call(session, handler, delivered).await;
-        let is_ok = report.end == CallEnd::Ok;
-        let mut status = self.status.lock();
-        match failure {
+        self.count_current_call(session, ticket, failure, &report, micros);
+        Ok(report)
+    }
+
+    /// Counts a call of the current version. `failure` is how the new version failed on the same
+    /// message, if it did.
+    fn count_current_call(
+        &self,
+        session: &LiveSession,
+        ticket: Ticket,
+        failure: Option<Outcome>,
+        report: &CallReport,
+        micros: u64,
+    ) {
+        let (is_ok, fuel, task) = (report.end == CallEnd::Ok, report.fuel, session.spec.id);
+        let fallback =
+            failure.map(|outcome| Success::Fallback(ticket, Regression { task, outcome }));
+        let is_paused = self.status.lock().policy.share == 0;
+        match fallback {
+            Some(fallback) if is_ok => self.succeeded(session, fallback),
             // A conflict means that the next version's request made the current version fail.
-            Some(outcome) if is_ok || session.has_request_conflict.load(Ordering::Relaxed) => {
-                let task = session.spec.id;
-                status.tally.regressed(ticket, Regression { task, outcome });
-                status.judge();
+            Some(fallback) if session.has_request_conflict.load(Ordering::Relaxed) => {
+                self.status.lock().count(fallback);
             }
             // An outage during a pause affects only the current version, and would excuse the next
             // version's later failures.
-            None if status.policy.share == 0 => {}
-            None if is_ok || is_guest_fault(&report.end) => {
-                status.tally.current.add(is_ok, report.fuel, micros);
+            None if is_paused => {}
+            None if is_ok => self.succeeded(session, Success::Current { fuel, micros }),
+            None if is_guest_fault(&report.end) => {
+                self.status.lock().tally.current.add(false, fuel, micros);
             }
             // A second call gets only messages that have failed once, which would bias the
             // comparison.
             _ => {}
         }
-        Ok(report)
+    }
+
+    /// Counts a successful call, or postpones that until the database has accepted its work.
+    fn succeeded(&self, session: &LiveSession, success: Success) {
+        match &session.sql {
+            Some(sql) => sql.rollout_successes.lock().push(success),
+            None => self.status.lock().count(success),
+        }
     }
 
     fn side(&self, ticket: Ticket, delivered: &Delivered) -> Side {
@@ -142,6 +176,27 @@ impl Rollout {
 
     fn name(&self) -> String {
         format!("next version {:.12}", self.next.digest)
+    }
+}
+
+impl LiveSession {
+    /// Counts the rollout's successful calls in a unit of work whose database commit succeeded.
+    pub(super) fn count_rollout_calls(&self) {
+        if let (Some(rollout), Some(sql)) = (self.rollout.get(), &self.sql) {
+            let successes = std::mem::take(&mut *sql.rollout_successes.lock());
+            let mut status = rollout.status.lock();
+            successes.into_iter().for_each(|it| status.count(it));
+        }
+    }
+
+    /// Counts the only call in a unit of work whose commit a database refused. Returns whether the
+    /// rollout's new version made that call, so that the message is not at fault.
+    pub(super) fn blame_next_version(&self) -> bool {
+        let (Some(rollout), Some(sql)) = (self.rollout.get(), &self.sql) else {
+            return false;
+        };
+        let success = sql.rollout_successes.lock().pop();
+        success.is_some_and(|it| rollout.status.lock().count_refused(it))
     }
 }
 

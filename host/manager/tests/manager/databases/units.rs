@@ -16,7 +16,7 @@ use oncue_store::CommitError;
 use pollster::block_on;
 
 use super::{Bank, DEAD, GRANTS, Teller, query};
-use crate::rollouts::roll_out;
+use crate::rollouts::{roll_out, view};
 use crate::values::{Pairs, plain, report, text};
 
 const ONE_ATTEMPT: Pairs<'static> = &[("backout-threshold", "1")];
@@ -241,6 +241,44 @@ fn a_failed_next_version_leaves_no_statement_and_is_not_blamed_for_the_database(
         session.finish(TaskCost::default());
         bank.assert_booked(booked);
         assert_eq!(bank.rig.depth(DEAD), 0);
+    }
+}
+
+/// A teller whose next version books a payment that the database refuses at the commit.
+struct Orphaning(Teller, Side);
+
+impl Handler for Orphaning {
+    async fn call(&mut self, message: &Arc<Delivered>) -> CallReport {
+        let body = match self.1 {
+            Side::Next => "orphan".to_owned(),
+            Side::Current => text(&self.0.0, message),
+        };
+        report(self.0.book(&body).await.expect("a database"))
+    }
+
+    fn choose(&mut self, side: Side) -> bool {
+        self.1 = side;
+        true
+    }
+}
+
+#[test]
+fn a_refused_commit_of_the_next_version_is_a_regression_only_if_the_current_one_commits() {
+    for batch in ["1", "3"] {
+        let mut bank = Bank::new();
+        let database = ("grants.database", "ledger");
+        let process = [database, ("rollout.share", "100"), ("batch", batch)];
+        roll_out(&mut bank.rig, &process);
+        bank.put(&["a", "orphan", "c"]);
+        let session = bank.rig.next_task();
+        let mut versions = Orphaning(Teller(Arc::clone(&session)), Side::Current);
+        bank.rig.drive(drain::drain(&session, &mut versions));
+        session.finish(TaskCost::default());
+        bank.assert_booked(&["a", "c"]);
+        assert_eq!(bank.rig.bodies(DEAD), ["orphan"]);
+        let view = view(&mut bank.rig);
+        let counts = (view.next.handled, view.next.failed, view.regressions);
+        assert_eq!(counts, (0, 3, 2), "batch {batch}");
     }
 }
 

@@ -144,6 +144,7 @@ impl LiveSession {
                 return Err(error);
             }
         };
+        self.count_rollout_calls();
         let is_certain = !doubts.is_empty();
         let mut writes = state.intents.retire(&self.prefetched_keys());
         let records = doubts
@@ -442,7 +443,7 @@ impl LiveSession {
             self.queue_state.failed_together(sequences);
         }
         let (reason, after) = (error.to_string(), None);
-        let end = match is_counted && !is_batch {
+        let end = match is_counted && !is_batch && !self.blame_next_version() {
             true => CallEnd::Failed(Failure::Retry { reason, after }),
             false => CallEnd::HostFailed(reason),
         };

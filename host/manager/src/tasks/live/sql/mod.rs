@@ -34,6 +34,7 @@ use crate::queues::databases::MAX_UNCOUNTED;
 use crate::queues::event::Event;
 use crate::tasks::handler::Handler;
 use crate::tasks::progress::bare_report;
+use crate::tasks::rollout::Success;
 use crate::tasks::task::Task;
 
 /// The longest handler call after which a task still prefetches messages, in milliseconds.
@@ -50,6 +51,8 @@ pub(crate) struct SqlWork {
     pub(super) is_interrupted: AtomicBool,
     /// Whether a handler call has changed a database setting or created a temporary object.
     has_changed_session: AtomicBool,
+    /// The open unit's successful calls during a rollout, which count once the database commits.
+    pub(super) rollout_successes: parking_lot::Mutex<Vec<Success>>,
     state: Mutex<SqlState>,
 }
 
@@ -67,6 +70,7 @@ impl SqlWork {
             is_wanted: AtomicBool::new(false),
             is_interrupted: AtomicBool::new(false),
             has_changed_session: AtomicBool::new(false),
+            rollout_successes: parking_lot::Mutex::default(),
             state: Mutex::new(SqlState {
                 transactions: Transactions::default(),
                 intents: Intents::new(task),
