@@ -141,7 +141,7 @@ impl Channels<'_> {
             TransferAnswer::Stands(theirs) => theirs,
             refusal => return Err(failed(sender.describe(&refusal))),
         };
-        let mut mismatch = match before.judge(channel.origin(), &theirs) {
+        let mut mismatch = match sender.judge(&before, &theirs)? {
             // If a batch was sent in the meantime, the response cannot be compared.
             Finding::Mismatch(cause) if before == channel.progress() => Some(format!(
                 "it cannot send {}",

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use oncue_core::backout::retry_delay;
 use oncue_core::canary::canary;
-use oncue_core::channel::{Finding, Origins, ReceiverPosition, Stop, StopCause};
+use oncue_core::channel::{Finding, Origins, Progress, ReceiverPosition, Stop, StopCause};
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, Retry};
 use oncue_core::message::Message;
@@ -305,6 +305,30 @@ impl<'a> Sender<'a> {
         Ok(self.stop(&held, stop).await?)
     }
 
+    /// Checks the receiver's report, `theirs`, against `progress`, as [`Progress::judge`] does.
+    ///
+    /// A first contact is also a mismatch if a waiting message predates a restore or repair. Both
+    /// ends may have lost their records, so their agreement does not prove that nothing was sent.
+    pub(crate) fn judge(
+        &self,
+        progress: &Progress,
+        theirs: &ReceiverPosition,
+    ) -> Result<Finding, ApiError> {
+        let origin = self.channel.origin();
+        let finding = progress.judge(origin, theirs);
+        if finding == Finding::InStep && progress.origins.is_none() {
+            // A restore or repair changes the store's origin, and the older messages sort first.
+            let oldest = self.shared.store.earliest(&self.channel.queue, 1, 0)?;
+            if oldest
+                .iter()
+                .any(|it| it.message.header.id.origin != origin)
+            {
+                return Ok(Finding::Mismatch(StopCause::SenderRestored));
+            }
+        }
+        Ok(finding)
+    }
+
     /// Compares the sender's last batch with the last batch that the receiver reports in `theirs`,
     /// and returns the result.
     ///
@@ -316,7 +340,7 @@ impl<'a> Sender<'a> {
         theirs: &ReceiverPosition,
     ) -> Result<Finding, ApiError> {
         let (channel, mut progress) = (self.channel, self.channel.progress());
-        let finding = progress.judge(channel.origin(), theirs);
+        let finding = self.judge(&progress, theirs)?;
         match finding {
             Finding::InStep => {
                 // This becomes durable with the first batch.

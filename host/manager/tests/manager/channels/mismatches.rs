@@ -1,7 +1,7 @@
 //! Two ends that disagree: the channel stops and says why, and a reset deletes nothing.
 
 use oncue_core::code::Code;
-use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, StateWrite, Unit};
 use oncue_manager::contract::channel::ResetChoice::{Resend, SetAside};
 use oncue_manager::contract::home::MoveOrder;
 use oncue_manager::contract::link::{decode, encode};
@@ -9,6 +9,7 @@ use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::transfer::Transfer;
 use oncue_store::Store as _;
 use oncue_store::backup::Reader;
+use oncue_store::doubt_rows::{CHANNEL_PROGRESS, INCOMING_CHANNELS};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 
 use super::groups::{arrived, in_group};
@@ -27,6 +28,24 @@ fn restored(site: &Site) -> Site {
     let (home, mut reader) = (super::new_home(), Reader::open(&file[..]).unwrap());
     EmbeddedStore::restore(home.path(), &options(), &mut reader, |_| ()).unwrap();
     Site::open(handle.manager_name(), home, options())
+}
+
+/// Restarts `site` after a repair that has lost its record in `namespace` of the manager `peer`.
+fn repaired_without(mut site: Site, namespace: &str, peer: &str) -> Site {
+    let loss = StateWrite {
+        namespace: namespace.to_owned(),
+        key: peer.to_owned(),
+        value: None,
+    };
+    let commit = site.store.commit(Unit {
+        writes: vec![loss],
+        ..Unit::default()
+    });
+    site.rig.drive(commit).expect("the record is deleted");
+    site.restart_with(EmbeddedOptions {
+        accept_loss: true,
+        ..options()
+    })
 }
 
 /// Returns whether the site would forward requests to "berlin".
@@ -206,6 +225,42 @@ fn a_store_that_has_accepted_a_loss_stops_its_channel_unasked() {
         .restart();
     paris.send_to(&mut berlin);
     assert_stopped(&mut paris, "sender-restored", "repaired");
+}
+
+#[test]
+fn a_first_contact_stops_the_channel_if_a_waiting_message_predates_a_repair_or_restore() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    paris.rig.put("orders@berlin", "two");
+    berlin.receive(paris.cut());
+    let mut paris = repaired_without(paris, CHANNEL_PROGRESS, "berlin");
+    let mut berlin = repaired_without(berlin, INCOMING_CHANNELS, "paris");
+    paris.order("three", &mut berlin);
+    assert_stopped(&mut paris, "sender-restored", "may arrive twice");
+    paris.start();
+    paris.send_to(&mut berlin);
+    assert_eq!(paris.reset(SetAside), 1);
+    paris.send_to(&mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
+
+    // Messages that were put after the repair need no reset.
+    let mut paris = repaired_without(paris, CHANNEL_PROGRESS, "berlin");
+    let mut berlin = repaired_without(berlin, INCOMING_CHANNELS, "paris");
+    paris.order("four", &mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three", "four"]);
+
+    // Both backups predate the first contact, and the first reset precedes the comparison.
+    let (mut paris, berlin) = pair();
+    paris.rig.put("orders@berlin", "one");
+    let (mut paris, mut berlin) = (restored(&paris), restored(&berlin));
+    paris.stop();
+    assert_eq!(paris.reset(SetAside), 0);
+    paris.send_to(&mut berlin);
+    assert_stopped(&mut paris, "sender-restored", "may arrive twice");
+    paris.reset(Resend);
+    let mut paris = paris.restart();
+    paris.send_to(&mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["one"]);
 }
 
 #[test]
