@@ -310,6 +310,14 @@ pub trait Store: Send + Sync + 'static {
     /// shared store can recover the message from its database, later messages wait for it instead.
     fn damaged_messages(&self, queue: &QueueName) -> u64;
 
+    /// Returns whether a commit has been waiting for the disk for over a minute. A shared store
+    /// returns `false`, because its owner loses the lease instead.
+    fn is_stalled(&self) -> bool;
+
+    /// Describes the latest failure if reads keep failing for a reason other than corruption, such
+    /// as an I/O error. Unlike [`Store::damage`], the report ends once reads stop failing.
+    fn failing_reads(&self) -> Option<String>;
+
     /// Closes the store after finishing all submitted commits. Later commits are refused.
     fn close(&self);
 }
@@ -486,6 +494,9 @@ pub enum StopReason {
     Damaged,
     /// A sync failed, so the contents of the disk are unknown until a restart reads them back.
     SyncFailed,
+    /// A commit has been waiting for the disk for over a minute. The store still queues commits and
+    /// never reports this reason itself. Callers derive it from [`Store::is_stalled`].
+    Stalled,
     /// The store's directory was deleted, moved or replaced, so new commits would not survive a
     /// restart.
     Missing,

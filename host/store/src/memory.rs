@@ -428,6 +428,14 @@ impl Store for MemoryStore {
         0
     }
 
+    fn is_stalled(&self) -> bool {
+        false
+    }
+
+    fn failing_reads(&self) -> Option<String> {
+        None
+    }
+
     fn status(&self) -> StoreStatus {
         let inner = self.inner.lock();
         StoreStatus {

@@ -229,6 +229,14 @@ impl<W: Wrapper> Store for W {
         self.inner().damaged_messages(queue)
     }
 
+    fn is_stalled(&self) -> bool {
+        self.inner().is_stalled()
+    }
+
+    fn failing_reads(&self) -> Option<String> {
+        self.inner().failing_reads()
+    }
+
     fn status(&self) -> StoreStatus {
         self.on_status(self.inner().status())
     }

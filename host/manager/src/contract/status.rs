@@ -152,6 +152,7 @@ pub fn store_word(why: Option<oncue_store::StopReason>) -> &'static str {
         Some(oncue_store::StopReason::Full) => "full",
         Some(oncue_store::StopReason::Damaged) => "damaged",
         Some(oncue_store::StopReason::SyncFailed) => "sync-failed",
+        Some(oncue_store::StopReason::Stalled) => "stalled",
         Some(oncue_store::StopReason::Missing) => "missing",
         Some(oncue_store::StopReason::Unconfirmed) => "unconfirmed",
         Some(oncue_store::StopReason::Moved) => "moved",

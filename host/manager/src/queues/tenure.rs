@@ -64,11 +64,13 @@ impl ManagerState {
         tenure.is_some_and(|tenure| tenure.has_ended() || self.phase() == Phase::Cancelling)
     }
 
-    /// Returns the store's status, including a lease expiry that the store has not noticed yet.
+    /// Returns the store's status, including a stall, or a lease expiry that the store has not
+    /// noticed yet.
     pub(crate) fn store_status(&self) -> StoreStatus {
         let mut status = self.store.status();
         let lapse = self.is_lease_lapsed().then_some(StopReason::Unconfirmed);
-        status.stopped = status.stopped.or(lapse);
+        let stall = self.store.is_stalled().then_some(StopReason::Stalled);
+        status.stopped = status.stopped.or(lapse).or(stall);
         status
     }
 

@@ -14,7 +14,7 @@ use oncue_core::time::{Millis, Timestamp};
 
 use super::alarm_queues::AlarmQueues;
 use super::catalog::Catalog;
-use super::store_state::stop_fix;
+use super::store_state::{read_fix, stop_fix};
 use crate::contract::status::{AlarmView, AlarmsView, HostEvent};
 use crate::queues::ManagerState;
 
@@ -278,6 +278,11 @@ fn alarm_view(
         Subject::Plugin(plugin) => (None, Some(plugin.to_string()), None),
         Subject::Target(target) => (None, None, Some(target)),
     };
+    let cure = match alarm {
+        Alarm::StoreStopped => stop_fix(shared.store_status().stopped),
+        Alarm::StoreDamaged => read_fix(&detail).unwrap_or_else(|| cure(shared, subject, *alarm)),
+        _ => cure(shared, subject, *alarm),
+    };
     AlarmView {
         alarm: alarm.as_str(),
         queue,
@@ -285,10 +290,7 @@ fn alarm_view(
         target,
         since: shared.to_wall(since),
         detail,
-        cure: match alarm {
-            Alarm::StoreStopped => stop_fix(shared.store.status().stopped),
-            _ => cure(shared, subject, *alarm),
-        },
+        cure,
         needs_a_person: match alarm {
             Alarm::MessagesInDoubt => shared.databases.needs_operator.load(Ordering::Relaxed),
             _ => alarm.needs_a_person(),

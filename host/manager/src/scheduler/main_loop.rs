@@ -163,6 +163,7 @@ impl Manager {
         self.suspects.limit_turn(&self.shared, now);
         check_clock_alarm(cx, now);
         check_damage_alarm(cx, now);
+        self.store_state.check_stall_alarm(cx, now);
         check_share_alarms(cx, now);
         let store = &mut self.store_state;
         store.host_alarms.check(cx, store.stopped, now);

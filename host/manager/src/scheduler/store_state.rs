@@ -15,6 +15,9 @@ use super::host_alarms::HostAlarms;
 use crate::contract::status::{ConditionView, HostEvent, store_word};
 use crate::queues::ManagerState;
 
+/// The start of the description of `store-damaged` if failing reads are its only cause.
+const READS_FAIL: &str = "the store's files cannot be read";
+
 /// Whether the store accepts writes.
 #[derive(Default)]
 pub(crate) struct StoreState {
@@ -80,6 +83,16 @@ impl StoreState {
         true
     }
 
+    /// Raises `store-stopped` while a commit is stalled on the disk, and clears it afterwards. The
+    /// alarm is left unchanged if the store has stopped for another reason.
+    pub(super) fn check_stall_alarm(&self, cx: &mut Context, now: Timestamp) {
+        if self.stopped.is_none() {
+            let stall = cx.shared.store.is_stalled().then_some(StopReason::Stalled);
+            let detail = stall.map(stop_detail);
+            cx.set_alarm(Subject::Host, Alarm::StoreStopped, detail, now);
+        }
+    }
+
     /// Formats `reason`, which says why a queue cannot start a task. If the store has stopped
     /// because this host may no longer own it, the text says so.
     pub(super) fn reason_text(&self, reason: &HoldReason) -> String {
@@ -124,6 +137,7 @@ fn stop_detail(why: StopReason) -> String {
         StopReason::Full => "its disk is full or nearly full, or a quota or file limit was reached",
         StopReason::Damaged => "a flush failed on corrupt data",
         StopReason::SyncFailed => "a write or sync to its disk failed",
+        StopReason::Stalled => "a write or sync to its disk has been pending for over a minute",
         StopReason::Missing => "its directory or files were truncated, deleted, moved or replaced",
         StopReason::Unconfirmed | StopReason::Moved => "this host may no longer own it",
         StopReason::Closed => "it was closed",
@@ -141,20 +155,39 @@ pub(super) fn stop_fix(why: Option<StopReason>) -> String {
         }
         Some(StopReason::Damaged) => "follow the advice of the alarm store-damaged",
         Some(StopReason::SyncFailed) => "check the disk and restart the host",
+        Some(StopReason::Stalled) => {
+            "check the disk or network volume, and the kernel's log. Commits resume and this alarm \
+             clears as soon as the disk responds"
+        }
         _ => return Alarm::StoreStopped.cure(""),
     };
     fix.to_owned()
 }
 
+/// Returns the advice of the `store-damaged` alarm if `detail` describes failing reads. The usual
+/// advice is a repair, which could discard intact data.
+pub(super) fn read_fix(detail: &str) -> Option<String> {
+    let fix = "check the disk and the kernel's log, the free memory and the limit on open files. \
+               Do not repair the store, because its data may be intact. This alarm clears five \
+               minutes after the last failed read";
+    detail.starts_with(READS_FAIL).then(|| fix.to_owned())
+}
+
 /// Raises the `store-damaged` alarm if the store has detected corrupt data. The alarm stays raised
 /// until the host stops, and returns at the next start if the store still reports the damage. It is
-/// also raised while a repair awaits an operator's check.
+/// also raised while a repair awaits an operator's check, and while reads keep failing.
 pub(super) fn check_damage_alarm(cx: &mut Context, now: Timestamp) {
     let detail = match cx.shared.store.damage() {
         Some(what) => Some(format!("the store is damaged: {what}")),
         None => repair::alarm_detail(&cx.shared),
     };
-    if detail.is_some() {
+    let detail = detail.or_else(|| {
+        let what = cx.shared.store.failing_reads()?;
+        Some(format!("{READS_FAIL}: {what}"))
+    });
+    let listed = cx.alarms.detail(&(Subject::Host, Alarm::StoreDamaged));
+    let may_clear = listed.is_some_and(|it| it.starts_with(READS_FAIL));
+    if detail.is_some() || may_clear {
         cx.set_alarm(Subject::Host, Alarm::StoreDamaged, detail, now);
     }
 }

@@ -20,10 +20,11 @@ use super::{Clients, Labels, Membership, MetricsPage, seconds, unsigned};
 const PLUGIN_STATES: [&str; 4] = ["ready", "compiling", "quarantined", "missing"];
 
 /// The values of the `reason` label of `oncue_store_stopped`.
-const STOP_REASONS: [&str; 7] = [
+const STOP_REASONS: [&str; 8] = [
     "full",
     "damaged",
     "sync-failed",
+    "stalled",
     "missing",
     "closed",
     "unconfirmed",

@@ -8,6 +8,7 @@
 //! | `batch` | validates units of work and turns them into rows |
 //! | `commit` | the inbox and the committer thread |
 //! | `maintenance` | flushes, compaction and disk space |
+//! | `disk_watch` | detects a disk that hangs or keeps failing reads |
 //! | `directory`, `options` | the data directory and the settings |
 //! | `open`, `legacy` | startup, and the upgrade of older formats |
 //! | `repair` | finds and repairs damage |
@@ -26,6 +27,7 @@
 mod batch;
 mod commit;
 mod directory;
+mod disk_watch;
 mod drivers;
 mod engine;
 mod format;

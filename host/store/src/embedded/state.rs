@@ -16,6 +16,7 @@ use super::commit::inbox::Inbox;
 use super::commit::uncommitted::Uncommitted;
 use super::directory::DataDir;
 use super::directory::witness::Witness;
+use super::disk_watch::{DiskWait, ReadFailures};
 use super::engine::Engine;
 use super::engine::layers::Extent;
 use super::index::Index;
@@ -59,6 +60,8 @@ pub(super) struct StoreState {
     /// Whether an append to the log has failed for lack of space, and no test write has succeeded
     /// since.
     pub(super) has_append_failed: AtomicBool,
+    pub(super) disk_wait: DiskWait,
+    pub(super) read_failures: ReadFailures,
     /// The error message, including the fix, if the store has stopped permanently.
     failure: OnceLock<String>,
     /// A lock that is held while the store's stop reason is changed and reported. It ensures that
@@ -108,6 +111,8 @@ impl StoreState {
             ending: Condvar::new(),
             stop: Mutex::new(None),
             has_append_failed: AtomicBool::new(false),
+            disk_wait: DiskWait::default(),
+            read_failures: ReadFailures::default(),
             failure: OnceLock::new(),
             announcing: Mutex::default(),
             origin,
@@ -156,7 +161,7 @@ impl StoreState {
                      work until the lease is renewed"
                 )
             }
-            StopReason::Closed => {}
+            StopReason::Stalled | StopReason::Closed => {}
         }
         self.emit_stopped(Some(why));
     }
@@ -401,7 +406,7 @@ impl StoreState {
 
 fn severity(reason: StopReason) -> u8 {
     match reason {
-        StopReason::Full => 0,
+        StopReason::Stalled | StopReason::Full => 0,
         StopReason::Damaged => 1,
         StopReason::Unconfirmed => 2,
         StopReason::Moved => 3,

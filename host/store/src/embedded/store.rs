@@ -385,6 +385,18 @@ impl Store for EmbeddedStore {
         index.number(queue).map_or(0, |it| index.damaged.count(it))
     }
 
+    fn is_stalled(&self) -> bool {
+        let (shared, options) = (&self.shared, &self.shared.options);
+        // Without threads, the caller decides how long a commit takes.
+        !options.stepped
+            && shared.shared_log.is_none()
+            && shared.disk_wait.is_overdue(options.clock.as_ref())
+    }
+
+    fn failing_reads(&self) -> Option<String> {
+        self.shared.read_failures.persistent()
+    }
+
     fn status(&self) -> StoreStatus {
         let shared = &self.shared;
         StoreStatus {

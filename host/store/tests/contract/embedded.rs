@@ -18,6 +18,7 @@ mod busy;
 mod crash;
 mod damage;
 mod disk;
+mod disk_watch;
 mod doubtful_keys;
 mod dropped_tables;
 mod expired_backlog;

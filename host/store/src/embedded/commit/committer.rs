@@ -147,9 +147,14 @@ impl Committer {
             return;
         };
         if prepared.batch.is_durable() {
-            match engine.append(prepared.batch.changes(), || {
-                shared.options.clock.stopwatch()
-            }) {
+            let appended = engine.append(prepared.batch.changes(), || {
+                // Sharing the engine's reading of the clock saves a call for each batch.
+                let now = shared.options.clock.stopwatch();
+                shared.disk_wait.begin(now);
+                now
+            });
+            shared.disk_wait.end();
+            match appended {
                 Ok(took) => shared.sync_times.record(took),
                 Err(fault) => return self.write_failed(&fault, prepared),
             }

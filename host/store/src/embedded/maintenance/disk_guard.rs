@@ -66,6 +66,7 @@ impl DiskGuard {
         if is_damaged && shared.shared_log.is_none() {
             shared.dir.mark_damage();
         }
+        self.check_reads(engine);
         shared.watch_lease(engine);
         if is_damaged && shared.stop_reason() != Some(StopReason::Moved) {
             // No rebuild will bring the damaged messages back, so they must not block their queues.
@@ -99,6 +100,18 @@ impl DiskGuard {
             if unflushed >= GAIN_MIN || shared.maintenance.has_flush_failed() {
                 shared.maintenance.ask_to_flush_all();
             }
+        }
+    }
+
+    /// Tracks failed reads. The owner of a shared store gives up a copy that stays unreadable.
+    fn check_reads(&self, engine: &Engine) {
+        let (failures, clock) = (&self.shared.read_failures, &self.shared.options.clock);
+        failures.expire(clock.as_ref());
+        if let Some(failed) = engine.damage.take_failed_read()
+            && failures.record(&failed, clock.stopwatch())
+            && let Some(log) = &self.shared.shared_log
+        {
+            self.shared.resign(log, &failed.what);
         }
     }
 

@@ -102,8 +102,10 @@ impl StoreState {
         }
         drop(requests);
         if !self.options.stepped {
+            self.disk_wait.begin(self.options.clock.stopwatch());
             self.maintenance
                 .wait_until(|it| it.flush_failed || layers() < LAYERS_TO_WAIT);
+            self.disk_wait.end();
         } else if layers() >= LAYERS_TO_WAIT && !engine.is_flushing() {
             // The simulator can also commit in the middle of a flush.
             self.step_maintenance(engine);

@@ -1,0 +1,100 @@
+//! Detects a disk that hangs or keeps failing reads.
+//!
+//! Neither condition proves that data is corrupt, and both can end by themselves. They are kept
+//! only in memory, so they never mark the store as damaged or cause a message to be skipped.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::engine::FailedRead;
+use crate::clock::Clock;
+
+/// The number of seconds that a commit may wait for the disk before the store counts as stalled.
+const STALL_SECONDS: u64 = 60;
+
+/// The time for which reads must keep failing before the failure counts as persistent.
+const PERSISTENT_AFTER: Duration = Duration::from_secs(10);
+
+/// The time without a failed read after which the disk counts as readable again. It spans several
+/// retries of a handler that is backing off.
+const RECOVERED_AFTER: Duration = Duration::from_secs(300);
+
+/// The minimum time between two log entries about failed reads.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The stopwatch time at which the committer began to wait for the disk, rounded up to seconds. It
+/// is zero while the committer is not waiting.
+#[derive(Default)]
+pub(super) struct DiskWait(AtomicU64);
+
+impl DiskWait {
+    pub(super) fn begin(&self, now: Duration) {
+        self.0.store(now.as_secs() + 1, Ordering::Relaxed);
+    }
+
+    pub(super) fn end(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_overdue(&self, clock: &dyn Clock) -> bool {
+        let since = self.0.load(Ordering::Relaxed);
+        since != 0 && clock.stopwatch().as_secs() >= since + STALL_SECONDS
+    }
+}
+
+/// The current series of failed reads, if any.
+#[derive(Default)]
+pub(super) struct ReadFailures(Mutex<Option<Series>>);
+
+/// A series of failed reads that are less than [`RECOVERED_AFTER`] apart.
+struct Series {
+    first: Duration,
+    last: Duration,
+    first_device_error: Option<Duration>,
+    next_log: Duration,
+    /// The description of the latest failure.
+    what: String,
+}
+
+impl ReadFailures {
+    /// Records and logs a failed read. Returns `true` if the device itself keeps reporting errors,
+    /// as opposed to a shortage of memory or file descriptors.
+    pub(super) fn record(&self, failed: &FailedRead, now: Duration) -> bool {
+        let mut slot = self.0.lock();
+        let series = slot.get_or_insert_with(|| Series {
+            first: now,
+            last: now,
+            first_device_error: None,
+            next_log: now,
+            what: String::new(),
+        });
+        series.last = now;
+        series.what.clone_from(&failed.what);
+        let is_device_failing = failed.is_device_error && {
+            let first = *series.first_device_error.get_or_insert(now);
+            now.saturating_sub(first) >= PERSISTENT_AFTER
+        };
+        if now >= series.next_log {
+            series.next_log = now + LOG_INTERVAL;
+            drop(slot);
+            tracing::warn!(error = %failed.what, "could not read from the store's files; check \
+                the disk, the free memory and the limit on open files");
+        }
+        is_device_failing
+    }
+
+    /// Ends the series if no read has failed for [`RECOVERED_AFTER`].
+    pub(super) fn expire(&self, clock: &dyn Clock) {
+        let mut slot = self.0.lock();
+        slot.take_if(|series| clock.stopwatch() >= series.last + RECOVERED_AFTER);
+    }
+
+    /// Describes the latest failure if reads have kept failing for [`PERSISTENT_AFTER`].
+    pub(super) fn persistent(&self) -> Option<String> {
+        let slot = self.0.lock();
+        let series = slot.as_ref()?;
+        (series.last >= series.first + PERSISTENT_AFTER).then(|| series.what.clone())
+    }
+}

@@ -1,0 +1,164 @@
+//! Tests of a disk that hangs or fails reads for a while, and then recovers.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use oncue_core::unit_of_work::Unit;
+use oncue_store::Store;
+use oncue_store::clock::ManualClock;
+use oncue_store::disk::{Directory, Disk, DiskFile};
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
+use oncue_store::tables::{MapTables, Pairs, Rows, Size, Slice, Space, Tables};
+use parking_lot::Mutex;
+
+use super::{new_home, options};
+use crate::rig::{NOW, queue, record};
+
+/// A directory or file whose syncs block while the mutex is locked.
+#[derive(Debug)]
+struct Gated<T>(T, Arc<Mutex<()>>);
+
+impl Disk for Gated<Directory> {
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.0.list()
+    }
+
+    fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
+        Ok(Box::new(Gated(self.0.open(name)?, self.1.clone())))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.remove(name)
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        self.0.sync_directory()
+    }
+}
+
+impl DiskFile for Gated<Box<dyn DiskFile>> {
+    fn size(&self) -> io::Result<u64> {
+        self.0.size()
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.0.read_at(offset, buffer)
+    }
+
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_at(offset, bytes)
+    }
+
+    fn set_size(&self, size: u64) -> io::Result<()> {
+        self.0.set_size(size)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        drop(self.1.lock());
+        self.0.sync()
+    }
+}
+
+/// Tables whose lookups fail with `EIO` while the flag is set.
+#[derive(Default)]
+struct Unreadable(MapTables, AtomicBool);
+
+impl Rows for Unreadable {
+    fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Slice>> {
+        match self.1.load(Ordering::SeqCst) {
+            true => Err(io::Error::from_raw_os_error(5)),
+            false => self.0.get(space, key),
+        }
+    }
+
+    fn scan(&self, space: Space, start: &[u8], end: &[u8]) -> Pairs {
+        self.0.scan(space, start, end)
+    }
+}
+
+impl Tables for Unreadable {
+    fn ingest(&self, space: Space, rows: &[(Slice, Option<Slice>)]) -> io::Result<()> {
+        self.0.ingest(space, rows)
+    }
+
+    fn clear(&self, space: Space) -> io::Result<()> {
+        self.0.clear(space)
+    }
+
+    fn snapshot(&self) -> Arc<dyn Rows> {
+        self.0.snapshot()
+    }
+
+    fn version(&self, space: Space) -> u64 {
+        self.0.version(space)
+    }
+
+    fn size(&self, space: Space) -> Size {
+        self.0.size(space)
+    }
+}
+
+#[test]
+fn a_sync_that_hangs_for_a_minute_is_reported_until_it_returns() {
+    let (home, clock) = (new_home(), Arc::new(ManualClock::new(NOW)));
+    let gate = Arc::new(Mutex::new(()));
+    let directory = Directory::new(home.path()).expect("a directory");
+    let disk = Arc::new(Gated(directory, gate.clone()));
+    let options = EmbeddedOptions {
+        clock: clock.clone(),
+        guard_interval: Duration::from_secs(3600),
+        ..options()
+    };
+    let tables = Arc::new(MapTables::default());
+    let store = EmbeddedStore::open_on(disk, tables, options).expect("a store");
+
+    let closed = gate.lock();
+    let commit = store.commit(Unit {
+        records: vec![record(&queue("q"), Some("defined"))],
+        ..Unit::default()
+    });
+    let seconds = (1..30_000).find(|_| {
+        std::thread::sleep(Duration::from_millis(1));
+        clock.advance(1000);
+        store.is_stalled()
+    });
+    assert!(seconds.is_some_and(|it| it >= 60), "{seconds:?}");
+    assert_eq!(store.status().stopped, None);
+
+    drop(closed);
+    commit.wait().expect("a commit");
+    clock.advance(600_000);
+    assert!(!store.is_stalled());
+}
+
+#[test]
+fn reads_that_keep_failing_are_reported_without_marking_damage() {
+    let (home, clock) = (new_home(), Arc::new(ManualClock::new(NOW)));
+    let disk = Arc::new(Directory::new(home.path()).expect("a directory"));
+    let options = EmbeddedOptions {
+        clock: clock.clone(),
+        stepped: true,
+        ..options()
+    };
+    let tables = Arc::new(Unreadable::default());
+    let store = EmbeddedStore::open_on(disk, tables.clone(), options).expect("a store");
+    let read_after = |millis: u64, fails: bool| {
+        clock.advance(millis);
+        tables.1.store(fails, Ordering::SeqCst);
+        assert_eq!(store.state("plugin", "key").is_err(), fails);
+        tables.1.store(false, Ordering::SeqCst);
+        store.step_disk_guard();
+        assert_eq!((store.damage(), store.status().stopped), (None, None));
+        store.failing_reads()
+    };
+
+    assert_eq!(read_after(0, true), None);
+    assert_eq!(read_after(300_000, false), None);
+    assert_eq!(read_after(0, true), None);
+    let what = read_after(10_000, true).expect("a report");
+    assert!(what.contains("os error 5"), "{what}");
+    assert!(read_after(60_000, false).is_some());
+    assert_eq!(read_after(240_000, false), None);
+}
