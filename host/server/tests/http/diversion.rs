@@ -1,5 +1,5 @@
-//! The rights `define` and `define-exchange` reveal no messages through dead-letter exchanges or
-//! alternate exchanges.
+//! The rights `define`, `define-exchange` and `operate` reveal no messages through dead-letter
+//! exchanges or alternate exchanges.
 
 use oncue_access::identity::{Grants, Role};
 use oncue_core::definition::QUEUE_ATTRIBUTES;
@@ -334,5 +334,60 @@ async fn stopping_a_backout_queue_reveals_no_failed_messages() {
             let body = json!({"on": on});
             guarded.json(token, "POST", path, body).await.is(status);
         }
+    }
+}
+
+#[tokio::test]
+async fn stopping_deliveries_reveals_no_dead_letters() {
+    let keyed = |key: &str| {
+        let exchange = "amq.direct";
+        json!({"x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": key})
+    };
+    let set = json!({
+        "queue": {"mine": {}, "failed": {}, "cards": {"backout-queue": "failed"}},
+        "declared": {
+            "cards": to_queue("mine"),
+            "near": keyed("mine"),
+            "far": keyed("b"),
+            "plain": {},
+        },
+        "binding": [
+            {"exchange": "amq.direct", "queue": "mine", "key": "mine"},
+            {"exchange": "amq.direct", "queue": "b", "key": "b"},
+        ],
+    });
+    let stopper = |browse: &[&str]| Grants {
+        operate: patterns(&["*"]),
+        browse: patterns(browse),
+        ..Grants::default()
+    };
+    let tokens = [
+        ("reads-mine", Role::Application, stopper(&["mine"])),
+        ("reads-dead", Role::Application, stopper(&[DEAD_LETTER])),
+        ("reads-nothing", Role::Application, stopper(&[])),
+        ("operator", Role::Operator, Grants::default()),
+    ];
+    let (guarded, admin, made) = Guarded::with(&tokens).await;
+    guarded.json(&admin, "POST", SETS, set).await.is(200);
+    for (object, statuses) in [
+        ("/v1/queues/cards", [403, 403, 200, 200]),
+        ("/v1/queues/failed", [403, 403, 200, 200]),
+        ("/v1/queues/near", [403, 403, 200, 200]),
+        ("/v1/queues/far", [200, 403, 200, 200]),
+        ("/v1/queues/b", [200, 403, 200, 200]),
+        ("/v1/queues/plain", [200, 200, 200, 200]),
+        ("/v1", [403, 403, 200, 200]),
+    ] {
+        for (token, status) in made.iter().zip(statuses) {
+            for (action, status) in [("pause", status), ("resume", 200)] {
+                let path = format!("{object}/{action}");
+                guarded.call(token, "POST", &path).await.is(status);
+            }
+        }
+    }
+    let path = "/v1/queues/cards/trigger";
+    for (on, status) in [(false, 403), (true, 200)] {
+        let body = json!({"on": on});
+        guarded.json(&made[0], "POST", path, body).await.is(status);
     }
 }

@@ -61,7 +61,11 @@ impl Channels<'_> {
 
     /// Stops a channel.
     pub async fn stop(self, name: &ManagerName) -> Result<ChannelView> {
-        let work = self.handle().channels().stop(name.clone());
+        let work = async {
+            let queue = self.handle().channels().get(name)?.transmission_queue;
+            self.check_queue_stop(&queue)?;
+            self.handle().channels().stop(name.clone()).await
+        };
         let view = self
             .perform(StopChannel, OnObject(name.as_str()), work)
             .await?;
@@ -81,7 +85,12 @@ impl Channels<'_> {
     /// manager. `choice` decides whether messages whose delivery is in doubt are sent again or
     /// moved to the dead-letter queue.
     pub async fn reset(self, name: &ManagerName, choice: ResetChoice) -> Result<ResetView> {
-        let work = self.handle().channels().reset(name.clone(), choice);
+        let work = async {
+            if matches!(choice, ResetChoice::SetAside) {
+                self.check_set_aside(&self.handle().channels().get(name)?.transmission_queue)?;
+            }
+            self.handle().channels().reset(name.clone(), choice).await
+        };
         let count = |view: &ResetView, entry: &mut Entry| {
             entry.messages = matches!(choice, ResetChoice::SetAside).then_some(view.set_aside);
         };

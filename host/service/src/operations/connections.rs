@@ -1,10 +1,11 @@
 //! What operators do with the connections of AMQP clients.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_api_types::{ConnectionView, DeletedQueue};
 use oncue_core::names::QueueName;
+use oncue_manager::contract::status::VisibleQueues;
 
 use super::facet::facet;
 use crate::error::Result;
@@ -68,10 +69,29 @@ impl Connections<'_> {
             .collect()
     }
 
+    /// Returns the queues that connection `id` consumes or owns, even those that the client may not
+    /// see.
+    fn used_queues(self, id: u64) -> BTreeSet<QueueName> {
+        let all = VisibleQueues::by(|_| true);
+        let mut consumers = self.handle().consumers().list(None, &all);
+        consumers.retain(|it| it.client.connection == id);
+        let mut queues: BTreeSet<_> = consumers.into_iter().map(|it| it.queue).collect();
+        if let Some(owner) = self.service.0.connections.owner_of(id) {
+            let owned = self.handle().declared().exclusive_depths(&owner);
+            queues.extend(owned.into_iter().map(|(queue, _)| queue));
+        }
+        queues
+    }
+
     /// Asks a connection to close. As when the client closes it, this can delete exclusive and
     /// auto-delete queues, and releases the unacknowledged messages of the other queues.
     pub async fn close(self, id: u64) -> Result<()> {
-        let work = async { self.service.0.connections.close(id) };
+        let work = async {
+            for queue in self.used_queues(id) {
+                self.check_consumer_stop(&queue)?;
+            }
+            self.service.0.connections.close(id)
+        };
         self.perform(CloseConnection, OnObject(&id.to_string()), work)
             .await
     }

@@ -61,6 +61,7 @@ impl Consumers<'_> {
             let queue = queue.filter(|queue| self.identity().sees(queue));
             let queue = queue.ok_or_else(|| unknown_consumer(id))?;
             self.require(Right::Operate, &queue)?;
+            self.check_consumer_stop(&queue)?;
             consumers.cancel(&queue, id)
         };
         self.perform(CancelConsumer, OnObject(&id.to_string()), work)

@@ -153,7 +153,7 @@ impl Session {
     ///
     /// The client might read them on `to` itself, or on any queue that they reach after `to`
     /// rejects, discards or fails to process them.
-    fn could_read_at(&self, queue: &QueueName, to: &QueueName) -> bool {
+    pub(super) fn could_read_at(&self, queue: &QueueName, to: &QueueName) -> bool {
         let backout = self.handle().dead_letters().expected_backout_queue(to);
         self.could_read_along(queue, to)
             || self.definitions().gains_from_fallback(queue)
@@ -162,7 +162,7 @@ impl Session {
 
     /// Returns whether the client might be able to read the messages of `queue` if they were routed
     /// somewhere else.
-    fn could_read_elsewhere(&self, queue: &QueueName) -> bool {
+    pub(super) fn could_read_elsewhere(&self, queue: &QueueName) -> bool {
         // The destination is unknown, so read access to any queue or exchange counts. So do the
         // `work` and `bind` rights, if the client lacks them on `queue`.
         let identity = self.identity();
@@ -176,14 +176,19 @@ impl Session {
     /// accepting them.
     ///
     /// Call this only for a client that may read from at least one queue or exchange.
-    fn could_read_rerouted(&self, to: &Destination) -> bool {
+    pub(super) fn could_read_rerouted(&self, to: &Destination) -> bool {
         // Published messages are rerouted to an alternate exchange, and dead letters to the
         // dead-letter queue.
         let (identity, exchanges) = (self.identity(), self.handle().exchanges());
         let is_closed = |it: &ExchangeName| !identity.may_on_exchange(ExchangeRight::Subscribe, it);
-        if exchanges.upstream_with_alternate(to).iter().any(is_closed) {
-            return true;
-        }
+        exchanges.upstream_with_alternate(to).iter().any(is_closed)
+            || self.could_read_refused_dead_letters(to)
+    }
+
+    /// Returns whether the client could gain access to dead letters that `to` refuses. Such
+    /// messages go to the dead-letter queue.
+    pub(super) fn could_read_refused_dead_letters(&self, to: &Destination) -> bool {
+        let (identity, exchanges) = (self.identity(), self.handle().exchanges());
         // Finding the sources visits every queue, which most callers can be spared.
         let fallbacks = self.backout_chain(&QueueName::dead_letter());
         let may_read = |at: &QueueName| READING_RIGHTS.iter().any(|it| identity.may_on(*it, at));

@@ -91,6 +91,9 @@ impl Host<'_> {
     pub async fn pause(self, paused: bool) -> Result<StatusView> {
         let operation = if paused { PauseHost } else { ResumeHost };
         let work = async {
+            if paused {
+                self.check_host_stop()?;
+            }
             self.handle().pause_host(paused).await?;
             self.handle().status().await
         };

@@ -28,6 +28,7 @@ mod processes;
 mod publishing;
 mod queues;
 mod state;
+mod stopping;
 mod tasks;
 mod tokens;
 mod workers;

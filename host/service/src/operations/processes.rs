@@ -54,6 +54,9 @@ impl Processes<'_> {
     pub async fn pause(self, name: &ProcessName, paused: bool) -> Result<ProcessView> {
         let operation = if paused { PauseProcess } else { ResumeProcess };
         let work = async {
+            if paused {
+                self.check_process_stop(name)?;
+            }
             self.handle()
                 .processes()
                 .pause(name.clone(), paused)

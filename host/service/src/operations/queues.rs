@@ -191,7 +191,7 @@ impl Queues<'_> {
     pub async fn trigger(self, queue: &QueueName, on: bool) -> Result<QueueView> {
         let work = async {
             if !on {
-                self.definitions().check_fallback_of_stop(queue)?;
+                self.check_queue_stop(queue)?;
             }
             self.handle().queues().set_trigger(queue.clone(), on).await
         };
@@ -205,7 +205,7 @@ impl Queues<'_> {
         let operation = if paused { PauseQueue } else { ResumeQueue };
         let work = async {
             if paused {
-                self.definitions().check_fallback_of_stop(queue)?;
+                self.check_queue_stop(queue)?;
             }
             self.handle().queues().pause(queue.clone(), paused).await?;
             self.handle().queues().get(queue.clone()).await

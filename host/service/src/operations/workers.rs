@@ -37,7 +37,14 @@ impl Workers<'_> {
     /// Takes a machine out of service, or returns it to service.
     pub async fn drain(self, machine: &str, drain: bool) -> Result<WorkersView> {
         let operation = if drain { DrainMachine } else { UndoDrain };
-        let work = self.handle().workers().drain(machine.to_owned(), drain);
+        let work = async {
+            // The machine could be the only one that can run a queue's tasks.
+            if drain {
+                self.check_host_stop()?;
+            }
+            let workers = self.handle().workers();
+            workers.drain(machine.to_owned(), drain).await
+        };
         self.perform(operation, OnObject(machine), work).await
     }
 
