@@ -110,3 +110,18 @@ fn plugin_wait_reports_a_deleted_process() {
     });
     crate::drain::says(&host, "plugin wait p", 0, "oncue process define p");
 }
+
+#[test]
+fn deleting_a_queue_or_process_warns_if_a_plugin_will_define_it_again() {
+    let (_home, host) = host_with_version_1();
+    host.define_plain("own");
+    for (kind, name, returns) in [
+        ("queue", "p", true),
+        ("process", "p", true),
+        ("queue", "own", false),
+    ] {
+        let (code, _, said) = crate::host::oncue(&host, &[kind, "delete", name]);
+        assert_eq!(code, 0, "{said}");
+        assert_eq!(said.contains("at the next restart"), returns, "{said}");
+    }
+}

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use oncue_api_types::client::{BindingsPage, ExchangesPage, QueuesPage};
+use oncue_api_types::client::{BindingsPage, ExchangesPage, PluginView, PluginsPage, QueuesPage};
 use oncue_core::amqp;
 use oncue_core::code::Code;
 use oncue_core::names::QueueName;
@@ -132,6 +132,24 @@ pub(super) fn warn_of_triggers(context: &Context, process: &str) {
         &problem,
         fix,
     );
+}
+
+/// Warns if an installed plugin will define a deleted queue or process again. `defines` selects
+/// such plugins.
+pub(super) fn warn_of_return(context: &Context, kind: &str, defines: impl Fn(&PluginView) -> bool) {
+    let page = context.client.list("plugins", &[], None);
+    let Ok(page) = page.and_then(|page| decode::<PluginsPage>(&page)) else {
+        return;
+    };
+    let is_installed = |plugin: &&PluginView| plugin.state != "missing" && defines(plugin);
+    if let Some(plugin) = page.plugins.iter().find(is_installed) {
+        context.screen.say(&format!(
+            "warning: plugin \"{name}\" defines this {kind} again at the next restart, failover or \
+             reload. The {kind} then runs with the manifest's values, without any pause or altered \
+             attribute. To prevent that, remove the plugin, or define the {kind} again and pause it",
+            name = plugin.name
+        ));
+    }
 }
 
 /// Warns if the attributes in `patch` name a backout queue that does not exist.

@@ -112,5 +112,6 @@ fn delete(context: &Context, args: &ProcessArg) -> Result<(), Failure> {
     let request = Request::delete(&["processes", name]);
     context.perform(request, &format!("process \"{name}\" is deleted"))?;
     dangling::warn_of_triggers(context, name);
+    dangling::warn_of_return(context, "process", |plugin| plugin.process == name);
     Ok(())
 }

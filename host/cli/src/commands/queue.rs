@@ -347,6 +347,7 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
     dangling::warn_of_backouts(context, name);
     dangling::warn_of_dead_letter_sources(context, name, &exchanges);
     dangling::warn_of_removed_bindings(context, exchanges);
+    dangling::warn_of_return(context, "queue", |it| it.queues.iter().any(|it| it == name));
     Ok(())
 }
 
