@@ -146,6 +146,7 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     );
     kit.fails("sort", "b Ж", "localeCompare has no order for");
     kit.passes_faults_in_several_units();
+    kit.puts("date-class", "", "true");
     kit.fails("date", "soon", "an invalid date");
     kit.fails("unawaited", "", "a promise; await it (handler.ts:");
     kit.fails("unread", "a b", "read its contents first");

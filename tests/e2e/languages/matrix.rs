@@ -392,6 +392,7 @@ fn javascript(add_dependency: &str) {
     matrix.javascript_time_outs_work();
     matrix.any_reason_is_kept();
     assert_eq!(matrix.answer("collects a"), "a,a");
+    assert_eq!(matrix.answer("wraps once"), "once");
     assert_eq!(matrix.answer("measures time"), "true");
     assert_eq!(matrix.answer("races-number x"), "TypeError");
     matrix.fails("compiles-await x", "trapped", "await is not supported");

@@ -30,6 +30,11 @@ fn import_then(lines: &str, script: &str) -> Result<(), String> {
     write("../bus.py", bus);
     write("../billing.py", "import os\nos.getenv('BILLING_MODE')");
     write("../tuning.py", "import os\nos.environ['TUNING'] = 'on'");
+    write("../stamps.py", "import os\nID = os.getpid(), os.urandom(4)");
+    let forks = "import os\nID = os.getpid(), os.urandom(4)\ndef check(): os.getpid()";
+    write("../forks.py", forks);
+    let seeded = "import random, time\nSEED = time.time_ns()\ndice = random.Random(SEED)";
+    write("../seeded.py", seeded);
     write("../orjson.cpython-39-darwin.so", "");
     let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
     write("app.py", &app);
@@ -57,6 +62,11 @@ fn is_refused(lines: &str, words: &str) {
 fn a_package_that_draws_at_import_fails_the_build_until_it_is_accepted() {
     require(&["python3"]);
     is_refused("import tickets", "['tickets'] draw random numbers");
+    is_refused("import stamps", "['stamps'] draw random numbers");
+    assert_eq!(import("import forks"), Ok(()));
+    let differs = "from seeded import *\nassert dice.random() != random.Random(SEED).random()";
+    let script = format!("{START}\n{differs}");
+    assert_eq!(import_then("import seeded", &script), Ok(()));
     let accepted = "import tickets\nONCUE_FROZEN_PACKAGES = ['tickets']";
     assert_eq!(import(accepted), Ok(()));
 }

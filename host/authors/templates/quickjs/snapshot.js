@@ -14,19 +14,54 @@ export function needInstance() {
   throw new Error("not available at build time");
 }
 
-/** What `evaluate` answers at build time, or undefined if it needs an instance. */
-export function snapshot(evaluate) {
-  const RealDate = Date;
+/**
+ * Makes `Date` refuse to read the clock at build time, and returns its traps. The proxy stays after
+ * the build, because modules keep references to it and compare them with `Date`.
+ */
+function guardClock() {
   const { now } = Date;
   Date.now = () => needInstance() ?? now();
-  globalThis.Date = new Proxy(RealDate, {
-    apply: () => needInstance() ?? RealDate(),
+  const traps = {
+    apply: (target) => needInstance() ?? target(),
     construct(target, parts, derived) {
       if (parts.length === 0) needInstance();
       return Reflect.construct(target, parts, derived);
     },
-  });
-  const globals = new Set(Reflect.ownKeys(globalThis));
+  };
+  globalThis.Date = Date.prototype.constructor = new Proxy(Date, traps);
+  return traps;
+}
+
+/**
+ * Saves the properties of the global object, of its values and of their prototypes. Returns a
+ * function that restores them.
+ */
+function saveGlobals() {
+  const saved = new Map();
+  const save = (it) => {
+    if (Object(it) === it) saved.set(it, Object.getOwnPropertyDescriptors(it));
+  };
+  save(globalThis);
+  for (const { value } of Object.values(saved.get(globalThis))) {
+    save(value);
+    save(value?.prototype);
+  }
+  return () => {
+    for (const [object, properties] of saved) {
+      for (const key of Reflect.ownKeys(object)) {
+        if (!Object.hasOwn(properties, key)) Reflect.deleteProperty(object, key);
+      }
+      for (const key of Reflect.ownKeys(properties)) {
+        Reflect.defineProperty(object, key, properties[key]);
+      }
+    }
+  };
+}
+
+/** What `evaluate` answers at build time, or undefined if it needs an instance. */
+export function snapshot(evaluate) {
+  const traps = guardClock();
+  const restoreGlobals = saveGlobals();
   wasAsked = false;
   try {
     const evaluated = evaluate();
@@ -37,11 +72,9 @@ export function snapshot(evaluate) {
   } finally {
     isBuilding = false;
     discardMicrotasks();
-    globalThis.Date = RealDate;
-    Date.now = now;
-    // The next evaluation would find these globals, and add its listeners to those in them.
-    for (const key of wasAsked ? Reflect.ownKeys(globalThis) : []) {
-      if (!globals.has(key)) Reflect.deleteProperty(globalThis, key);
-    }
+    delete traps.apply;
+    delete traps.construct;
+    // The next evaluation would wrap this one's wrappers, and add its listeners to this one's.
+    if (wasAsked) restoreGlobals();
   }
 }

@@ -15,7 +15,7 @@ import weakref
 from collections.abc import Iterator
 from datetime import date
 from importlib.machinery import PathFinder
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any
 
 from . import exits, imports, listeners, relays, stale, unsupported
@@ -32,6 +32,10 @@ SEED = random.Random.seed.__code__
 READS_ENVIRONMENT = (type(os.environ).__getitem__.__code__, type(os.environ).__iter__.__code__)
 SETS_VARIABLE = type(os.environ).__setitem__.__code__
 URANDOM = os.urandom
+# The flag of a function's code. Importing it from `inspect` would enlarge every component.
+CO_OPTIMIZED = 1
+# A seed that is at least this large may be a reading of the clock.
+SMALLEST_CLOCK_SEED = 10**9
 # The unqualified names of the native functions whose results vary.
 VARYING = {"random", "getrandbits", "urandom"} | CLOCKS | DATE_CLOCKS
 # The unqualified names of all functions that `Snapshot._observe` looks for.
@@ -50,6 +54,19 @@ def _is_clock(called: Any) -> bool:
     if called.__name__ in DATE_CLOCKS:
         return isinstance(called.__self__, type) and issubclass(called.__self__, date)
     return called.__qualname__ in CLOCKS
+
+
+def _has_getpid_function(code: CodeType) -> bool:
+    nested = [it for it in code.co_consts if isinstance(it, CodeType)]
+    return any("getpid" in it.co_names or _has_getpid_function(it) for it in nested)
+
+
+def _may_detect_fork(caller: FrameType | None) -> bool:
+    """Returns whether the caller of `os.getpid` may compare the result with a later one."""
+    if caller is None or caller.f_globals.get("__name__") == "logging":
+        return False
+    # The body of a module or class runs only once, so a function must make the later call.
+    return bool(caller.f_code.co_flags & CO_OPTIMIZED) or _has_getpid_function(caller.f_code)
 
 
 def _cause(error: Exception) -> str:
@@ -79,6 +96,7 @@ class Snapshot:
         # Installed packages that draw random numbers at import, and those that look out for a fork.
         self._drawing: set[str] = set()
         self._fork_aware: set[str] = set()
+        self._reading_clock: set[str] = set()
         # The variables that installed packages read at import: the package, and the value it got.
         self._variables: dict[str, tuple[str, str | None]] = {}
         # The variables that installed packages set at import. An instance starts without them.
@@ -154,7 +172,7 @@ class Snapshot:
         if event == "call" and frame.f_code is SEED:
             self._note_seed(frame)
         elif event == "call" and frame.f_code is Snapshot._getpid.__code__:
-            self._note(frame, self._fork_aware)
+            self._note(frame, self._fork_aware if _may_detect_fork(frame.f_back) else None)
         elif event == "call" and frame.f_code in READS_ENVIRONMENT:
             self._note_variable(frame)
         elif event == "call" and frame.f_code is SETS_VARIABLE:
@@ -162,7 +180,7 @@ class Snapshot:
         elif event == "c_call" and self._is_draw(called):
             self._note(frame, self._drawing)
         elif event == "c_call" and _is_clock(called):
-            self._note(frame)
+            self._note(frame, self._reading_clock)
         elif event == "call" and frame.f_code.co_name in stale.LOGGING_CALLS:
             stale.note_logging_call(frame)
         elif event == "c_return" and called is _io.open:
@@ -186,8 +204,10 @@ class Snapshot:
             packages.add(package)
 
     def _note_seed(self, frame: FrameType) -> None:
-        generator = frame.f_locals["self"]
-        if frame.f_locals["a"] is None:
+        generator, seed = frame.f_locals["self"], frame.f_locals["a"]
+        is_large = isinstance(seed, (int, float)) and seed >= SMALLEST_CLOCK_SEED
+        package = _importing(frame).partition(".")[0]
+        if seed is None or (is_large and package in self._reading_clock):
             self._generators.add(generator)
             return
         # An explicit seed is meant to repeat, but componentize-py reseeds the shared generator.
