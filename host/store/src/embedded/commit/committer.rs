@@ -143,7 +143,11 @@ impl Committer {
         if !has_room {
             return self.refuse(units, &shared.with_cause(CommitError::Full));
         }
-        let Some(prepared) = self.plan(engine, units) else {
+        // Planning reads the tables, for example to check idempotency keys.
+        shared.disk_wait.begin(shared.options.clock.stopwatch());
+        let planned = self.plan(engine, units);
+        shared.disk_wait.end();
+        let Some(prepared) = planned else {
             return;
         };
         if prepared.batch.is_durable() {
