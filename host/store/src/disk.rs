@@ -233,11 +233,6 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
     )
 }
 
-/// Returns whether the device has reported a failure (`EIO`), such as a bad sector.
-pub(crate) fn is_device_error(error: &io::Error) -> bool {
-    Errno::from_io_error(error) == Some(Errno::IO)
-}
-
 /// Converts a "not found" error into the default value, so that a missing file or folder counts as
 /// empty.
 pub(crate) fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {

@@ -137,7 +137,7 @@ fn stop_detail(why: StopReason) -> String {
         StopReason::Full => "its disk is full or nearly full, or a quota or file limit was reached",
         StopReason::Damaged => "a flush failed on corrupt data",
         StopReason::SyncFailed => "a write or sync to its disk failed",
-        StopReason::Stalled => "a write or sync to its disk has been pending for over a minute",
+        StopReason::Stalled => "a commit has been waiting for its disk for over a minute",
         StopReason::Missing => "its directory or files were truncated, deleted, moved or replaced",
         StopReason::Unconfirmed | StopReason::Moved => "this host may no longer own it",
         StopReason::Closed => "it was closed",
@@ -168,8 +168,8 @@ pub(super) fn stop_fix(why: Option<StopReason>) -> String {
 /// advice is a repair, which could discard intact data.
 pub(super) fn read_fix(detail: &str) -> Option<String> {
     let fix = "check the disk and the kernel's log, the free memory and the limit on open files. \
-               Do not repair the store, because its data may be intact. This alarm clears five \
-               minutes after the last failed read";
+               Do not repair the store, because its data may be intact. Hand a shared store over \
+               to another host. This alarm clears five minutes after the last failed read";
     detail.starts_with(READS_FAIL).then(|| fix.to_owned())
 }
 

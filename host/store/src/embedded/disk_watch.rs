@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::engine::FailedRead;
 use crate::clock::Clock;
 
 /// The number of seconds that a commit may wait for the disk before the store counts as stalled.
@@ -52,37 +51,29 @@ pub(super) struct ReadFailures(Mutex<Option<Series>>);
 struct Series {
     first: Duration,
     last: Duration,
-    first_device_error: Option<Duration>,
     next_log: Duration,
     /// The description of the latest failure.
     what: String,
 }
 
 impl ReadFailures {
-    /// Records and logs a failed read. Returns `true` if the device itself keeps reporting errors,
-    /// as opposed to a shortage of memory or file descriptors.
-    pub(super) fn record(&self, failed: &FailedRead, now: Duration) -> bool {
+    /// Records and logs a failed read, which `what` describes.
+    pub(super) fn record(&self, what: &str, now: Duration) {
         let mut slot = self.0.lock();
         let series = slot.get_or_insert_with(|| Series {
             first: now,
             last: now,
-            first_device_error: None,
             next_log: now,
             what: String::new(),
         });
         series.last = now;
-        series.what.clone_from(&failed.what);
-        let is_device_failing = failed.is_device_error && {
-            let first = *series.first_device_error.get_or_insert(now);
-            now.saturating_sub(first) >= PERSISTENT_AFTER
-        };
+        what.clone_into(&mut series.what);
         if now >= series.next_log {
             series.next_log = now + LOG_INTERVAL;
             drop(slot);
-            tracing::warn!(error = %failed.what, "could not read from the store's files; check \
+            tracing::warn!(error = %what, "could not read from the store's files; check \
                 the disk, the free memory and the limit on open files");
         }
-        is_device_failing
     }
 
     /// Ends the series if no read has failed for [`RECOVERED_AFTER`].

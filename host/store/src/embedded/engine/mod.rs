@@ -27,7 +27,7 @@ pub(crate) use super::format::changes::Change;
 use super::format::codec::{FlushRow, Record};
 use super::format::layout::{Key, PAST_ALL_KEYS, Space};
 use crate::StoreError;
-use crate::disk::{is_damage, is_device_error, is_shortage};
+use crate::disk::{is_damage, is_shortage};
 use crate::log::{Appended, Findings, Frame, Log, Position, WRITE_AGAIN};
 use crate::tables::Tables;
 
@@ -73,19 +73,13 @@ impl From<WriteFault> for StoreError {
     }
 }
 
-/// A read that failed without showing that the data is corrupt.
-pub(crate) struct FailedRead {
-    pub(crate) what: String,
-    pub(crate) is_device_error: bool,
-}
-
 /// Remembers the corruption that reads have found, and the latest read that failed otherwise.
 #[derive(Default)]
 pub(crate) struct Damage {
     /// A description of the first corruption.
     first: Mutex<Option<String>>,
     has_bad_block: AtomicBool,
-    last_failed_read: Mutex<Option<FailedRead>>,
+    last_failed_read: Mutex<Option<String>>,
 }
 
 impl Damage {
@@ -99,8 +93,8 @@ impl Damage {
         self.has_bad_block.load(Ordering::Relaxed)
     }
 
-    /// Returns the latest read that has failed since the previous call, not counting corruption.
-    pub(crate) fn take_failed_read(&self) -> Option<FailedRead> {
+    /// Describes the latest read that has failed since the previous call, not counting corruption.
+    pub(crate) fn take_failed_read(&self) -> Option<String> {
         self.last_failed_read.lock().take()
     }
 
@@ -115,10 +109,8 @@ impl Damage {
     #[cold]
     fn failed_read(&self, space: Space, error: &io::Error) -> StoreError {
         if !is_damage(error) {
-            *self.last_failed_read.lock() = Some(FailedRead {
-                what: format!("a read of \"tables/{}\" failed ({error})", space.name()),
-                is_device_error: is_device_error(error),
-            });
+            let what = format!("a read of \"tables/{}\" failed ({error})", space.name());
+            *self.last_failed_read.lock() = Some(what);
             return StoreError::Unavailable(error.to_string());
         }
         self.has_bad_block.store(true, Ordering::Relaxed);

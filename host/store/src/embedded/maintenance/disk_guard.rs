@@ -103,15 +103,13 @@ impl DiskGuard {
         }
     }
 
-    /// Tracks failed reads. The owner of a shared store gives up a copy that stays unreadable.
+    /// Tracks failed reads. They cause no failover, which would lose non-persistent messages and
+    /// could bring the store back to the same disk.
     fn check_reads(&self, engine: &Engine) {
         let (failures, clock) = (&self.shared.read_failures, &self.shared.options.clock);
         failures.expire(clock.as_ref());
-        if let Some(failed) = engine.damage.take_failed_read()
-            && failures.record(&failed, clock.stopwatch())
-            && let Some(log) = &self.shared.shared_log
-        {
-            self.shared.resign(log, &failed.what);
+        if let Some(what) = engine.damage.take_failed_read() {
+            failures.record(&what, clock.stopwatch());
         }
     }
 
