@@ -9,7 +9,7 @@ use oncue_core::process_table::ProcessEntry;
 use oncue_core::queue::Counts;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::{ControlRecord, TaskId};
-use oncue_core::unit_of_work::{RecordChange, RecordKind};
+use oncue_core::unit_of_work::{RecordChange, RecordKind, StateWrite};
 use oncue_store::Recovered;
 use oncue_store::backup::{LOSS_ACCEPTED_ROW, RESTORED_ROW};
 
@@ -82,11 +82,25 @@ impl Manager {
             // The lost commits may include a scheduled run, or a queue's move to another manager.
             let mut staged = self.stage_unconfirmed_homes();
             staged.unit.records.extend(self.schedules.distrust_all());
+            staged.unit.writes.extend(self.mark_unused_channels());
             let done = delete_row(RecordKind::Host, LOSS_ACCEPTED_ROW.to_owned());
             staged.unit.records.push(done);
             self.carry_out_now(staged).await?;
         }
         self.prepare(recovered, stale_bindings, starts_paused).await
+    }
+
+    /// Makes each channel wait for a reset if it has messages but no record of a first contact.
+    /// Call this after a loss of commits, which may have included that record.
+    fn mark_unused_channels(&self) -> Vec<StateWrite> {
+        let mut channels = self.shared.channels.all();
+        channels.retain(|it| {
+            let queue = self.shared.queue_state(&it.queue);
+            it.name.as_str() != self.shared.name && queue.is_some_and(|it| it.depth() > 0)
+        });
+        // The store may have kept its id, and any other id makes the channel stop.
+        let marks = channels.iter().map(|it| it.mark_restored(!it.origin()));
+        marks.flatten().collect()
     }
 
     /// Prepares the commit that makes a store safe to use after it was restored from a backup.

@@ -1,14 +1,16 @@
 //! Two ends that disagree: the channel stops and says why, and a reset deletes nothing.
 
 use oncue_core::code::Code;
-use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, StateWrite, Unit};
+use oncue_core::unit_of_work::{
+    Disposition, OwnerId, RecordChange, RecordKind, Settle, StateWrite, Unit,
+};
 use oncue_manager::contract::channel::ResetChoice::{Resend, SetAside};
 use oncue_manager::contract::home::MoveOrder;
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::transfer::Transfer;
 use oncue_store::Store as _;
-use oncue_store::backup::Reader;
+use oncue_store::backup::{LOSS_ACCEPTED_ROW, Reader};
 use oncue_store::doubt_rows::{CHANNEL_PROGRESS, INCOMING_CHANNELS};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 
@@ -261,6 +263,28 @@ fn a_first_contact_stops_the_channel_if_a_waiting_message_predates_a_repair_or_r
     let mut paris = paris.restart();
     paris.send_to(&mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one"]);
+}
+
+#[test]
+fn a_first_contact_stops_the_channel_if_a_waiting_message_predates_an_accepted_loss() {
+    let (mut paris, mut berlin) = pair();
+    paris.rig.put("orders@berlin", "one");
+    let loss = RecordChange {
+        kind: RecordKind::Host,
+        name: LOSS_ACCEPTED_ROW.to_owned(),
+        value: Some("true".into()),
+    };
+    let commit = paris.store.commit(Unit {
+        records: vec![loss],
+        ..Unit::default()
+    });
+    paris.rig.drive(commit).expect("the loss is recorded");
+    let mut paris = paris.restart();
+    paris.send_to(&mut berlin);
+    assert_stopped(&mut paris, "sender-restored", "may arrive twice");
+    assert_eq!(paris.reset(SetAside), 1);
+    paris.order("two", &mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["two"]);
 }
 
 #[test]
