@@ -385,6 +385,10 @@ async fn stopping_deliveries_reveals_no_dead_letters() {
             }
         }
     }
+    for (queue, status) in [("near", 403), ("plain", 200)] {
+        let path = format!("/v1/queues/{queue}/retry");
+        guarded.call(&made[0], "POST", &path).await.is(status);
+    }
     let path = "/v1/queues/cards/trigger";
     for (on, status) in [(false, 403), (true, 200)] {
         let body = json!({"on": on});

@@ -313,14 +313,20 @@ impl Messages<'_> {
 
     /// Makes a parked or waiting message available at once.
     pub async fn release(self, queue: &QueueName, id: MessageId) -> Result<()> {
-        let work = self.handle().messages().release(queue, id);
+        let work = async {
+            self.check_early_delivery(queue)?;
+            self.handle().messages().release(queue, id).await
+        };
         self.perform(ReleaseMessage, OnMessage(queue, id), work)
             .await
     }
 
     /// Retries a queue's failed messages immediately, and returns the number of messages affected.
     pub async fn retry(self, queue: &QueueName) -> Result<u64> {
-        let work = self.handle().messages().retry_now(queue);
+        let work = async {
+            self.check_early_delivery(queue)?;
+            self.handle().messages().retry_now(queue).await
+        };
         let count = |count: &u64, entry: &mut Entry| entry.messages = Some(*count);
         self.perform_with(RetryMessages, OnQueue(queue), work, count)
             .await

@@ -217,7 +217,10 @@ impl Queues<'_> {
 
     /// Puts a queue's scheduled message immediately, without waiting for its next scheduled time.
     pub async fn run_schedule(self, queue: &QueueName) -> Result<MessageId> {
-        let work = self.handle().queues().run_schedule(queue.clone());
+        let work = async {
+            self.check_early_delivery(queue)?;
+            self.handle().queues().run_schedule(queue.clone()).await
+        };
         self.perform(RunSchedule, OnQueue(queue), work).await
     }
 

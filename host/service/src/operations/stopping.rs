@@ -1,4 +1,4 @@
-//! Keeps the right `operate` from revealing messages by stopping their delivery.
+//! Keeps the right `operate` from revealing messages by stopping or hastening their delivery.
 //!
 //! Messages that are not delivered expire or fill their queue, and then take the routes that
 //! [`super::diversion`] and [`super::backout_fallback`] check. A caller that may read a queue can
@@ -30,6 +30,18 @@ impl Session {
         let could_gain = self.could_read_dead_letters(queue)
             || sources.iter().any(|it| self.could_read_dead_letters(it))
             || self.could_read_refused_dead_letters(&Destination::Queue(queue.clone()));
+        match could_gain {
+            true => Err(self.stop_refusal(queue)),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if making messages ready early could expose those of `queue` to a client that may not
+    /// read them. The queue could overflow, or a message could use up its attempts.
+    pub(super) fn check_early_delivery(&self, queue: &QueueName) -> Result<()> {
+        let could_gain = !self.may_receive_on(queue)
+            && self.could_read_elsewhere(queue)
+            && self.could_read_dead_letters(queue);
         match could_gain {
             true => Err(self.stop_refusal(queue)),
             false => Ok(()),
@@ -156,12 +168,12 @@ impl Session {
         false
     }
 
-    /// Returns the `not-permitted` error for a request that would stop deliveries from `queue`.
+    /// Returns the `not-permitted` error for a request that could divert messages from `queue`.
     fn stop_refusal(&self, queue: &QueueName) -> ApiError {
         // Name only `queue`, because the client may not be allowed to see where its messages go.
         let text = format!(
             "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\". \
-             Stopping deliveries from that queue could divert messages to an exchange or the \
+             This operation could divert messages from that queue to an exchange or the \
              dead-letter queue, where the token could read them. Ask an operator to do it, or an \
              administrator to grant one of these rights",
             token = self.identity().name
