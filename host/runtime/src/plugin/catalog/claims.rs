@@ -54,7 +54,7 @@ impl Catalog {
             }
             let rival = others().find_map(|(name, other)| {
                 let wanted = other.effective(name)?;
-                let claims = wanted.queues().contains(queue);
+                let claims = wanted.queues().contains(queue) && !other.lacks_pinned_manifest();
                 claims.then(|| wanted.source_name.clone())
             });
             if let Some(rival) = rival {

@@ -168,7 +168,8 @@ impl PluginEntry {
     /// Returns the plugin's effective settings, or `None` if its files were removed.
     ///
     /// After a rollback or during a rollout, the manifest embedded in the previous version applies,
-    /// unless a manifest file overrides it.
+    /// unless a manifest file overrides it. If that manifest is unknown, this returns the settings
+    /// of the plugin's file (see [`Self::lacks_pinned_manifest`]).
     pub(super) fn effective(&self, plugin: &PluginName) -> Option<Cow<'_, Candidate>> {
         let wanted = self.wanted.as_ref()?;
         let pinned = self.pin().and_then(|pin| {

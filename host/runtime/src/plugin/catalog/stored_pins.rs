@@ -57,6 +57,18 @@ impl Catalog {
 }
 
 impl PluginEntry {
+    /// Returns whether the manifest that should apply is unknown, because it belongs to a pinned
+    /// version that is not in the version history, as after a restore. A manifest file applies to
+    /// every version, so the manifest is known if there is such a file.
+    pub(super) fn lacks_pinned_manifest(&self) -> bool {
+        // `self.pin()` would miss a third version, which is not pinned until its check has passed.
+        let (Some(pin), Some(wanted)) = (&self.record.pin, &self.wanted) else {
+            return false;
+        };
+        let mut versions = self.record.versions.iter();
+        wanted.manifest_text.is_none() && !versions.any(|kept| kept.component == pin.component)
+    }
+
     /// Returns whether the plugin's file needs a gradual rollout although the plugin has no version
     /// history, as after a restore. Only the pin then names the version to compare the file with.
     pub(super) fn needs_pin_for_rollout(&self) -> bool {

@@ -360,6 +360,10 @@ impl PluginEntry {
                 .unwrap_or_default(),
         };
         let previous = self.previous(state.serving().map(|version| &version.component));
+        // The store has the pinned version's definitions. A version that is held back must not
+        // replace them, because schedules and expiry take effect even if no handler runs.
+        let keeps_stored = state.serving().is_none() && self.lacks_pinned_manifest();
+        let definitions = definitions.filter(|_| !keeps_stored);
         Update {
             plugin: plugin.clone(),
             file,

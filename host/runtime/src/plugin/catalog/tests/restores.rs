@@ -43,6 +43,55 @@ fn nothing_serves_while_the_pinned_version_cannot_be_loaded() {
 }
 
 #[test]
+fn the_embedded_manifest_of_a_held_back_version_does_not_apply_after_a_restore() {
+    const ONE: &str = "late one|[queue.first]\n";
+    const TWO: &str = "two|[queue.second]\n";
+    const THREE: &str = "three|[process]\nrollout.share = 10\n[queue.third]\n";
+    let held_back = |file: &str, is_rollout: bool| {
+        let pin = Pin {
+            component: Digest::of(ONE.as_bytes()),
+            instead_of: Digest::of(TWO.as_bytes()),
+            rollout: is_rollout.then(Box::default),
+        };
+        let mut host = Host::new();
+        host.catalog.set_stored_pins([(name("p"), pin)].into());
+        host.files(&[("p.wasm", file)]);
+        host.check("p", "compiling");
+        assert_eq!(host.published[&name("p")].definitions, None);
+        host.work(&[ONE]);
+        host.check("p", "quarantined");
+        assert_eq!(host.published[&name("p")].definitions, None);
+        host
+    };
+    for is_rollout in [false, true] {
+        for (file, queue) in [(TWO, "second"), (THREE, "third")] {
+            let mut host = held_back(file, is_rollout);
+            let record = host.catalog.promoted(&name("p"), "").expect("promoted");
+            host.catalog.set_record(&name("p"), record);
+            host.turn();
+            host.check("p", &format!("ready {file}"));
+            assert_eq!(host.queues("p"), [queue]);
+        }
+
+        let mut host = held_back(TWO, is_rollout);
+        host.files(&[("second.wasm", "other")]);
+        host.work(&[ONE]);
+        host.check("second", "ready other");
+        assert_eq!(host.published[&name("p")].definitions, None);
+        host.files(&[("p.wasm", ONE)]);
+        host.work(&[]);
+        host.check("p", &format!("ready {ONE}"));
+        assert_eq!(host.queues("p"), ["first"]);
+
+        let mut host = held_back(TWO, is_rollout);
+        host.files(&[("p.toml", "[queue.beside]\n")]);
+        host.work(&[ONE]);
+        host.check("p", "quarantined");
+        assert_eq!(host.queues("p"), ["beside"]);
+    }
+}
+
+#[test]
 fn the_stand_in_for_a_bad_manifest_is_not_the_version_that_was_rolled_back() {
     let mut host = Host::after_restart(rolled_back().records);
     host.files(&[("p.toml", "no manifest"), ("p.wasm", "two")]);
