@@ -36,6 +36,13 @@ fn import_then(lines: &str, script: &str) -> Result<(), String> {
     let seeded = "import random, time\nSEED = time.time_ns()\ndice = random.Random(SEED)";
     write("../seeded.py", seeded);
     write("../orjson.cpython-39-darwin.so", "");
+    fs::create_dir_all(folder.join("modes/extra")).expect("created");
+    write("modes/__init__.py", "import os\nos.mode = 'dry'");
+    let dry = "from typing import TYPE_CHECKING\nif TYPE_CHECKING: import orjson\n\
+        import colorsys\nfrom .extra import rate";
+    write("modes/dry.py", dry);
+    write("modes/extra/rate.py", "PERCENT = 3");
+    write("modes/fast.py", "import orjson");
     let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
     write("app.py", &app);
     let output = Command::new("python3")
@@ -80,6 +87,45 @@ fn a_file_read_at_import_fails_the_build_if_each_instance_imports_again() {
     for varies in ["os.getenv('A')", "time.strftime('%F')", "time.gmtime()"] {
         is_refused(&format!("{reads}\n{varies}"), "line 2 of app opens a file");
     }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_project_file_that_a_library_uses_fails_the_build_if_each_instance_imports_again() {
+    require(&["python3"]);
+    // The kit keeps /tmp in memory, but this project may be there.
+    let start = "from oncue_entry import files; files.TEMPORARY = '/none'; files.install()\n\
+        import sys; sys.modules['socket'] = os\n\
+        import configparser, glob, importlib.metadata, linecache, pathlib, pkgutil";
+    let varying = |line: &str| format!("{start}\n{line}\nos.getenv('A')");
+    for line in [
+        "configparser.ConfigParser().read('oncue-project.toml')",
+        "list(pkgutil.iter_modules(['modes']))",
+        "glob.glob('*.md')",
+        "pathlib.Path('README.md').exists()",
+    ] {
+        assert_eq!(import(&format!("{start}\n{line}")), Ok(()));
+        is_refused(&varying(line), "line 5 of app opens a file");
+    }
+    let harmless = "configparser.ConfigParser().read('absent.ini'), os.path.exists('.env')\n\
+        os.path.realpath('modes'), linecache.getline(__file__, 1)\n\
+        list(importlib.metadata.distributions())";
+    assert_eq!(import(&varying(harmless)), Ok(()));
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_module_of_the_project_runs_only_when_its_import_statement_does() {
+    require(&["python3"]);
+    let lines = "def rate():\n from modes import dry\n return dry.rate.PERCENT";
+    let check = "import os, shutil, sys\n\
+        assert not hasattr(os, 'mode') and 'colorsys' in sys.modules\n\
+        shutil.rmtree('modes')\n\
+        assert app.rate() == 3 and os.mode == 'dry'";
+    assert_eq!(import_then(lines, &format!("{START}\n{check}")), Ok(()));
+    is_refused("def parse():\n import modes.fast", "a native extension");
+    let optional = "def parse():\n try: import modes.fast\n except ImportError: pass";
+    assert_eq!(import(optional), Ok(()));
 }
 
 #[test]

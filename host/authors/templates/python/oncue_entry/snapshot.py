@@ -18,7 +18,7 @@ from importlib.machinery import PathFinder
 from types import CodeType, FrameType
 from typing import Any
 
-from . import exits, imports, listeners, relays, stale, unsupported
+from . import exits, files, imports, listeners, relays, stale, unsupported
 
 # Functions of the interpreter whose answer differs from one instance to the next.
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"}
@@ -38,9 +38,17 @@ CO_OPTIMIZED = 1
 SMALLEST_CLOCK_SEED = 10**9
 # The unqualified names of the native functions whose results vary.
 VARYING = {"random", "getrandbits", "urandom"} | CLOCKS | DATE_CLOCKS
+# The native functions that read a file or folder, and those that only read its metadata.
+FILE_READS = {"open", "listdir", "scandir"}
+FILE_LOOKUPS = {"stat", "lstat", "access"}
+FILE_CALL = files._Switch.__call__.__code__
+# The paths below the project's folder that are not the project's own files.
+LIBRARY_FOLDERS = (*imports.KIT, f"{imports.PROJECT}.venv/", f"{imports.PROJECT}out/time-zones/")
+# These modules search every folder of `sys.path` for installed packages.
+PACKAGE_SEARCHES = ("importlib.metadata", "importlib_metadata", unsupported.__name__)
 # The unqualified names of all functions that `Snapshot._observe` looks for.
-OBSERVED = {"seed", "_getpid", "__getitem__", "__setitem__", "__iter__", "open"}
-OBSERVED |= VARYING | stale.LOGGING_CALLS
+OBSERVED = {"seed", "_getpid", "__getitem__", "__setitem__", "__iter__"}
+OBSERVED |= VARYING | FILE_READS | FILE_LOOKUPS | stale.LOGGING_CALLS
 
 
 def _importing(frame: FrameType | None) -> str:
@@ -67,6 +75,32 @@ def _may_detect_fork(caller: FrameType | None) -> bool:
         return False
     # The body of a module or class runs only once, so a function must make the later call.
     return bool(caller.f_code.co_flags & CO_OPTIMIZED) or _has_getpid_function(caller.f_code)
+
+
+def _is_project_file(target: Any, function: str) -> bool:
+    """Returns whether a file function that succeeded on `target` would fail in an instance."""
+    if isinstance(target, int):
+        return False
+    path = os.path.abspath(os.fsdecode(target or ".")) + "/"
+    # A search for an optional file starts by checking that the project's folder exists.
+    if path == imports.PROJECT:
+        return function in FILE_READS
+    # `inspect`, `warnings` and `linecache` read source files, but work without them.
+    is_exempt = path.startswith(LIBRARY_FOLDERS) or path.endswith(".py/")
+    return path.startswith(imports.PROJECT) and not is_exempt
+
+
+def _file_user(frame: FrameType | None) -> str | None:
+    """Returns the line of the project on whose behalf a file function was called, if any."""
+    while frame is not None:
+        module, function = frame.f_globals.get("__name__", ""), frame.f_code.co_name
+        if module in imports.own:
+            return f"line {frame.f_lineno} of {module}"
+        # An installed package is imported only once, and `realpath` needs no files.
+        if function in ("<module>", "realpath") or module.startswith(PACKAGE_SEARCHES):
+            break
+        frame = frame.f_back
+    return None
 
 
 def _cause(error: Exception) -> str:
@@ -183,7 +217,15 @@ class Snapshot:
             self._note(frame, self._reading_clock)
         elif event == "call" and frame.f_code.co_name in stale.LOGGING_CALLS:
             stale.note_logging_call(frame)
-        elif event == "c_return" and called is _io.open:
+        elif event == "c_return":
+            self._note_file(frame, called)
+
+    def _note_file(self, frame: FrameType, called: Any) -> None:
+        """Notes a native call that succeeded, if it used a file that an instance does not have."""
+        name = called.__name__
+        if frame.f_code is FILE_CALL and _is_project_file(frame.f_locals["target"], name):
+            self._opens = _file_user(frame) or self._opens
+        elif called is _io.open:
             while frame.f_back and frame.f_globals.get("__package__") in ("pathlib", __package__):
                 frame = frame.f_back
             if (module := frame.f_globals.get("__name__")) in imports.own:
