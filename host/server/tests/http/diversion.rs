@@ -343,10 +343,12 @@ async fn stopping_deliveries_reveals_no_dead_letters() {
         let exchange = "amq.direct";
         json!({"x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": key})
     };
+    let mut limited = to_queue("mine");
+    limited["x-max-length"] = json!(2);
     let set = json!({
         "queue": {"mine": {}, "failed": {}, "cards": {"backout-queue": "failed"}},
         "declared": {
-            "cards": to_queue("mine"),
+            "cards": limited,
             "near": keyed("mine"),
             "far": keyed("b"),
             "plain": {},
@@ -388,6 +390,12 @@ async fn stopping_deliveries_reveals_no_dead_letters() {
     for (queue, status) in [("near", 403), ("plain", 200)] {
         let path = format!("/v1/queues/{queue}/retry");
         guarded.call(&made[0], "POST", &path).await.is(status);
+    }
+    let retried = guarded.call(&made[1], "POST", "/v1/queues/plain/retry");
+    retried.await.is(403);
+    for (token, status) in [(0, 403), (2, 200), (3, 200)] {
+        let path = "/v1/queues/failed/redrive";
+        guarded.call(&made[token], "POST", path).await.is(status);
     }
     let path = "/v1/queues/cards/trigger";
     for (on, status) in [(false, 403), (true, 200)] {

@@ -144,6 +144,7 @@ impl DeadLetters<'_> {
         client: Option<watch::Receiver<()>>,
     ) -> Result<DeadLettersDone> {
         let work = async {
+            self.check_redrive(queue, filter.from.as_ref())?;
             let filter = &self.restricted(queue, filter)?;
             self.handle()
                 .awaited_by(client)

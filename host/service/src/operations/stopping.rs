@@ -39,13 +39,52 @@ impl Session {
     /// Fails if making messages ready early could expose those of `queue` to a client that may not
     /// read them. The queue could overflow, or a message could use up its attempts.
     pub(super) fn check_early_delivery(&self, queue: &QueueName) -> Result<()> {
-        let could_gain = !self.may_receive_on(queue)
-            && self.could_read_elsewhere(queue)
-            && self.could_read_dead_letters(queue);
+        if self.may_receive_on(queue) || !self.could_read_elsewhere(queue) {
+            return Ok(());
+        }
+        let backout = self.handle().dead_letters().expected_backout_queue(queue);
+        let could_gain = backout.is_some_and(|it| self.could_read_along(queue, &it))
+            || self.definitions().gains_from_fallback(queue)
+            || self.could_read_dead_letters(queue);
         match could_gain {
             true => Err(self.stop_refusal(queue)),
             false => Ok(()),
         }
+    }
+
+    /// Fails if a redrive from `holder` could fill a queue whose overflow the client could read.
+    /// `from` is the only destination, if the request names one.
+    pub(super) fn check_redrive(&self, holder: &QueueName, from: Option<&QueueName>) -> Result<()> {
+        if self.identity().role.gives(Right::Browse) {
+            return Ok(());
+        }
+        // A hidden name must not change the result, because that would reveal the queue's settings.
+        let destinations = match from.filter(|it| self.identity().sees(it)) {
+            Some(from) => vec![from.clone()],
+            None if holder.is_dead_letter() => {
+                let flows = self.handle().queues().flows().into_iter();
+                flows.map(|flow| flow.queue).collect()
+            }
+            None => self.handle().dead_letters().sources_of(holder),
+        };
+        let could_gain = |queue: &QueueName| {
+            let declaration = self.handle().declared().declaration(queue);
+            declaration.is_some_and(|it| {
+                it.arguments.max_length.is_some() || it.arguments.max_length_bytes.is_some()
+            }) && !self.may_receive_on(queue)
+                && self.could_read_elsewhere(queue)
+                && self.could_read_dead_letters(queue)
+        };
+        if !destinations.iter().any(could_gain) {
+            return Ok(());
+        }
+        let text = format!(
+            "token \"{token}\" may not redrive from queue \"{holder}\". The messages could fill a \
+             queue that the token may not read, and the token could read its overflow. Select one \
+             source queue, or ask an operator to do it",
+            token = self.identity().name
+        );
+        Err(ApiError::new(Code::NotPermitted, text))
     }
 
     /// Fails if disconnecting a consumer or the owner of `queue` could expose messages to a client
