@@ -4,7 +4,7 @@
 //! File system events only trigger scans, and only scans determine the state. The thread receives
 //! its events through one bounded channel, and never waits for a compilation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
@@ -110,6 +110,7 @@ impl Thread {
         let unload = Box::new(move |digest: &super::Digest| {
             components.remove(digest.as_str());
         });
+        let (defined, outputs) = stored_definitions(handle).await;
         let mut reconciler = Reconciler::new(
             config.directory.clone(),
             config.data.join(super::archive::FOLDER),
@@ -120,8 +121,9 @@ impl Thread {
         )
         .with_keys(config.keys.clone())
         .with_stored_pins(stored_pins(handle))
+        .with_defined(defined)
         .with_shared(config.shared.clone());
-        reconciler.adopt_outputs(stored_outputs(handle).await).await;
+        reconciler.adopt_outputs(outputs).await;
         let workers = self.idle;
         let mut schedule = Schedule::new(&config, inbox);
         let mut commands_open = true;
@@ -295,18 +297,23 @@ fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
     pins
 }
 
-/// Reads each plugin's output queue setting from the message store. Only settings that came from a
-/// manifest are included.
+/// Reads from the message store the plugin names that have definitions, and each plugin's output
+/// queue setting. Only output settings that came from a manifest are included.
 ///
 /// Call this before sending any plugin update to the queue manager, because an update overwrites
 /// the stored setting.
-async fn stored_outputs(handle: &Handle) -> StoredOutputs {
+async fn stored_definitions(handle: &Handle) -> (BTreeSet<PluginName>, StoredOutputs) {
+    let mut defined = BTreeSet::new();
     let (mut stored, mut after) = (StoredOutputs::new(), None);
     loop {
         // This fails only if the manager has stopped.
         let page = handle.processes().list(after, PROCESS_PAGE).await;
         let page = page.unwrap_or_default();
         for process in &page {
+            // A file without a readable manifest would also redefine the queue of its own name.
+            let queues = process.queues.iter().map(|queue| queue.as_str());
+            let names = queues.chain([process.name.as_str()]);
+            defined.extend(names.filter_map(|name| PluginName::new(name).ok()));
             if let Some(output) = &process.attributes.output
                 && process.origins.get("output") == Some(&Origin::Manifest)
                 && !process.queues.is_empty()
@@ -317,7 +324,7 @@ async fn stored_outputs(handle: &Handle) -> StoredOutputs {
             }
         }
         let Some(last) = page.get(PROCESS_PAGE - 1) else {
-            return stored;
+            return (defined, stored);
         };
         after = Some(last.name.clone());
     }

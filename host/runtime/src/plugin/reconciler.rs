@@ -120,6 +120,13 @@ impl<T: AsyncFnMut(Update) -> Result<(), Refusal>> Reconciler<T> {
         self
     }
 
+    /// Sets the plugin names for which the store has definitions. A component file that does not
+    /// serve leaves those definitions unchanged.
+    pub(crate) fn with_defined(mut self, plugins: BTreeSet<PluginName>) -> Self {
+        self.catalog.set_defined(plugins);
+        self
+    }
+
     /// Restores the names of the plugins' output queues from `stored`, for example after a restore
     /// from backup. Existing local records are kept.
     pub(crate) async fn adopt_outputs(&mut self, stored: StoredOutputs) {

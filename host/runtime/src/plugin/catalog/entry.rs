@@ -51,7 +51,8 @@ pub(crate) struct Passed {
 pub(super) struct GoodVersion {
     pub(super) key: Key,
     pub(super) version: Version,
-    pub(super) definitions: Arc<Definitions>,
+    /// `None` if the version's manifest is unknown, so that it serves with the stored definitions.
+    pub(super) definitions: Option<Arc<Definitions>>,
     pub(super) facts: Vec<(String, String)>,
 }
 
@@ -127,6 +128,8 @@ pub(super) struct PluginEntry {
     /// An operator's override of the manifest's `rollout.share` (the percentage of messages that go
     /// to a new version), if there is one.
     pub(super) share: Option<u8>,
+    /// Whether the store has definitions that this plugin's manifest would replace.
+    pub(super) is_defined: bool,
 }
 
 impl PluginEntry {
@@ -234,8 +237,10 @@ impl PluginEntry {
         match &update.state {
             _ if update.is_interim => {}
             ServingState::Ready(version) => {
-                let definitions = update.definitions.clone().unwrap_or_default();
-                self.record.outputs = outputs(&definitions, version.style);
+                let definitions = update.definitions.clone();
+                if let Some(definitions) = &definitions {
+                    self.record.outputs = outputs(definitions, version.style);
+                }
                 self.good = self.key(&update.plugin).map(|key| GoodVersion {
                     key,
                     version: version.clone(),
@@ -278,7 +283,7 @@ impl PluginEntry {
                 manifest: kept.and_then(|kept| kept.manifest),
             },
             version: version.clone(),
-            definitions: update.definitions.clone().unwrap_or_default(),
+            definitions: update.definitions.clone(),
             facts: update.facts.clone(),
         });
     }

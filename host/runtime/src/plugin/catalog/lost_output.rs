@@ -191,7 +191,7 @@ impl PluginEntry {
             return None;
         }
         if let Some(good) = &self.good {
-            return attributes(&good.definitions).output;
+            return attributes(good.definitions.as_ref()?).output;
         }
         let definitions = Candidate::kept(plugin, last).definitions.ok()?;
         attributes(&definitions).output

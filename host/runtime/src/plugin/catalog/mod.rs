@@ -11,6 +11,7 @@
 //!   neither is bound, both are refused.
 //! - A rollback pins a version until the file changes. A rollout pins it until promotion. If the
 //!   pinned version cannot be loaded, the version in the file does not replace it.
+//! - A component file that does not serve never replaces stored definitions.
 
 mod actions;
 mod candidate;
@@ -22,6 +23,7 @@ mod retention;
 mod rollback;
 mod rollout;
 mod stalled;
+mod stored_definitions;
 mod stored_pins;
 mod target;
 #[cfg(test)]
@@ -63,6 +65,9 @@ pub(crate) struct Catalog {
     ///
     /// An entry is consumed once the plugin's component file has been read.
     stored_pins: BTreeMap<PluginName, Pin>,
+    /// The plugins that had definitions in the store at start-up, or have served since. A removed
+    /// plugin stays in the set, because its queues stay in the store.
+    defined: BTreeSet<PluginName>,
     /// The files with invalid plugin names for which a warning has been logged.
     misnamed: BTreeSet<String>,
 }
@@ -77,6 +82,7 @@ impl Catalog {
             entries: BTreeMap::new(),
             records,
             stored_pins: BTreeMap::new(),
+            defined: BTreeSet::new(),
             misnamed: BTreeSet::new(),
         }
     }
@@ -136,6 +142,7 @@ impl Catalog {
                     actions.push(Action::Remember(plugin.clone(), entry.record.clone()));
                 }
                 if is_ready {
+                    self.defined.insert(plugin.clone());
                     actions.extend(self.supersede_outputs(&plugin));
                 }
             }
@@ -156,6 +163,9 @@ impl Catalog {
     /// empty if nothing needs to change.
     pub(crate) fn decide(&mut self) -> Vec<Action> {
         let mut actions = self.refresh();
+        for (plugin, entry) in &mut self.entries {
+            entry.is_defined = self.defined.contains(plugin);
+        }
         let names: Vec<PluginName> = self.entries.keys().cloned().collect();
         for plugin in &names {
             let entry = self.entries.get(plugin);

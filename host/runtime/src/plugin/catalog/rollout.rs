@@ -332,6 +332,7 @@ impl PluginEntry {
                 return (CheckStatus::Failed(reason, again), None, job);
             }
         };
+        let is_known = !self.lacks_pinned_manifest();
         let taken_back = self.rollout().and_then(|kept| kept.taken_back.as_ref());
         let next = match (taken_back, checked) {
             (Some(reason), _) => Next::TakenBack(format!(
@@ -344,7 +345,7 @@ impl PluginEntry {
             (None, None) => return (CheckStatus::Pending(None), None, job),
             (None, Some(checked)) => Next::Running(Box::new(NextVersion {
                 digest: key.component.to_string(),
-                style: checked.and_then(|next| style_beside(&current, &next)),
+                style: checked.and_then(|next| style_beside(&current, &next, is_known)),
                 tally: Tally::default(),
             })),
         };
@@ -353,18 +354,27 @@ impl PluginEntry {
 }
 
 /// Checks that two plugin versions can run at the same time during a gradual rollout. Returns the
-/// kind of handler that `next` exports, or the reason why they cannot.
-fn style_beside(current: &GoodVersion, next: &GoodVersion) -> Result<Style, String> {
+/// kind of handler that `next` exports, or the reason why they cannot. `is_known` is false if the
+/// manifest of `current` is unknown.
+fn style_beside(
+    current: &GoodVersion,
+    next: &GoodVersion,
+    is_known: bool,
+) -> Result<Style, String> {
     let seen_by_handlers = |good: &GoodVersion| ProcessAttributes {
         description: String::new(),
         rollout: Policy::default(),
-        ..attributes(&good.definitions)
+        ..attributes(&good.definitions.clone().unwrap_or_default())
     };
     let obstacle = if current.version.style.works_the_queue()
         || next.version.style.works_the_queue()
     {
         "a handler that reads the queue itself (trigger style) does not support gradual rollouts. \
          Promote the new version to give it all messages at once"
+    } else if !is_known {
+        "the plugin's version history was lost, so the host cannot compare the manifests of the \
+         two versions. Promote the new version, or add a separate manifest file, which applies to \
+         both"
     } else if seen_by_handlers(current) != seen_by_handlers(next) {
         "the manifests embedded in the two versions set different process attributes, such as \
          limits or grants. To run the versions side by side, add a separate manifest file, which \

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use oncue_core::names::{PluginName, QueueName};
 use oncue_manager::contract::plugin::{NEXT_UNGUARDED, UNGUARDED};
 
-use super::super::digest::Digest;
 use super::super::manifest::Definitions;
 use super::super::refusal::Refusal;
 use super::candidate::{Candidate, Capacity, Key, attributes};
@@ -208,7 +207,7 @@ impl PluginEntry {
     /// one.
     ///
     /// - `conflict` returns an error if another plugin uses the queues of a fallback version.
-    /// - If `unbound` is true and there is no fallback, the plugin gives up its queues.
+    /// - If `unbound` is true and there is no fallback, a new plugin gives up its queues.
     fn refused(
         &self,
         plugin: &PluginName,
@@ -235,7 +234,7 @@ impl PluginEntry {
             },
         };
         let (version, published, facts) = match serving {
-            Some(good) => (Some(good.version), Some(good.definitions), good.facts),
+            Some(good) => (Some(good.version), good.definitions, good.facts),
             None if unbound => {
                 let process = definitions
                     .map(|all| all.process.clone())
@@ -277,11 +276,11 @@ impl PluginEntry {
         if !self.may_restore {
             return Restored::Nothing;
         }
-        // Versions that are newer than a pinned one were rolled back.
+        // A pin admits only its own version. Newer versions were rolled back, and an older one
+        // would replace the pinned version's definitions.
         let pin = self.record.pin.as_ref();
         let versions = self.record.versions.iter();
-        let is_rolled_back = |kept: &Digest| pin.is_some_and(|pin| pin.component != *kept);
-        let versions = versions.skip_while(|version| is_rolled_back(&version.component));
+        let versions = versions.filter(|it| pin.is_none_or(|pin| pin.component == it.component));
         for version in versions.filter(|version| !version.rolled_back) {
             let kept = Candidate::kept(plugin, version);
             let (Ok(definitions), Some(component)) = (&kept.definitions, kept.digest()) else {
@@ -338,7 +337,7 @@ impl PluginEntry {
                         component: key.component.clone(),
                         style: *style,
                     },
-                    definitions: Arc::clone(definitions),
+                    definitions: Some(Arc::clone(definitions)),
                     facts: facts.clone(),
                 })
             }
@@ -360,10 +359,7 @@ impl PluginEntry {
                 .unwrap_or_default(),
         };
         let previous = self.previous(state.serving().map(|version| &version.component));
-        // The store has the pinned version's definitions. A version that is held back must not
-        // replace them, because schedules and expiry take effect even if no handler runs.
-        let keeps_stored = state.serving().is_none() && self.lacks_pinned_manifest();
-        let definitions = definitions.filter(|_| !keeps_stored);
+        let definitions = definitions.filter(|_| !self.keeps_stored(plugin, &state));
         Update {
             plugin: plugin.clone(),
             file,

@@ -16,6 +16,7 @@ mod lost_output;
 mod packed;
 mod restores;
 mod rollouts;
+mod stored_definitions;
 mod versions;
 
 /// A host with one plugins directory.
@@ -27,6 +28,8 @@ struct Host {
     jobs: Vec<CheckJob>,
     /// What the manager took, by plugin.
     published: BTreeMap<PluginName, Update>,
+    /// The number of accepted updates that had definitions.
+    redefinitions: usize,
     /// What the manager was told in all.
     updates: Vec<String>,
     /// What the manager refuses, by plugin.
@@ -60,6 +63,7 @@ impl Host {
             records,
             jobs: Vec::new(),
             published: BTreeMap::new(),
+            redefinitions: 0,
             updates: Vec::new(),
             refusals: BTreeMap::new(),
             refuses_definitions: false,
@@ -123,6 +127,7 @@ impl Host {
                         _ => Ok(()),
                     };
                     if answer.is_ok() {
+                        self.redefinitions += usize::from(update.definitions.is_some());
                         self.updates
                             .push(format!("{} {}", update.plugin, word(&update.state)));
                         if update.state == ServingState::Removed {

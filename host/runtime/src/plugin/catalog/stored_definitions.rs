@@ -1,0 +1,51 @@
+//! Protects the queue and process definitions in the store from a file that does not serve.
+//!
+//! Schedules and expiry take effect even if no handler runs, so applying the wrong manifest for a
+//! moment can lose messages. A plugin that is new to the store has nothing to lose, and gets its
+//! queues before its component has loaded.
+
+use std::collections::BTreeSet;
+
+use oncue_core::names::PluginName;
+
+use super::entry::PluginEntry;
+use super::{Catalog, ServingState};
+
+impl Catalog {
+    /// Sets the plugin names for which the store has definitions at start-up.
+    ///
+    /// Call this before passing any plugin file to the catalog.
+    pub(crate) fn set_defined(&mut self, plugins: BTreeSet<PluginName>) {
+        self.defined = plugins;
+    }
+}
+
+impl PluginEntry {
+    /// Returns whether an update with `state` must leave the stored definitions unchanged.
+    pub(super) fn keeps_stored(&self, plugin: &PluginName, state: &ServingState) -> bool {
+        if self.lacks_pinned_manifest() {
+            return true;
+        }
+        if !self.is_defined || state.serving().is_some() {
+            return false;
+        }
+        matches!(state, ServingState::Quarantined { .. }) || !self.has_reliable_manifest(plugin)
+    }
+
+    /// Returns whether the effective manifest can apply before the component has loaded. That is
+    /// true of a manifest file, which applies to every version, and of the version that served
+    /// last. Any other file may be an incomplete copy.
+    fn has_reliable_manifest(&self, plugin: &PluginName) -> bool {
+        let wanted = self.wanted.as_ref();
+        let text = wanted.and_then(|wanted| wanted.manifest_text.as_deref());
+        if text.is_some_and(|text| !text.trim().is_empty()) {
+            return true;
+        }
+        let pin = self.record.pin.as_ref();
+        let mut versions = self.record.versions.iter();
+        let last = versions.find(|kept| pin.is_none_or(|pin| pin.component == kept.component));
+        last.zip(self.key(plugin)).is_some_and(|(last, key)| {
+            last.component == key.component && last.manifest.as_deref() == text
+        })
+    }
+}
