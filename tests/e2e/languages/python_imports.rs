@@ -33,16 +33,11 @@ fn import_then(lines: &str, script: &str) -> Result<(), String> {
     write("../stamps.py", "import os\nID = os.getpid(), os.urandom(4)");
     let forks = "import os\nID = os.getpid(), os.urandom(4)\ndef check(): os.getpid()";
     write("../forks.py", forks);
-    let seeded = "import random, time\nSEED = time.time_ns()\ndice = random.Random(SEED)";
+    let seeded = "import random, time\nSEED = time.time() % 9\ndice = random.Random(SEED)";
     write("../seeded.py", seeded);
     write("../orjson.cpython-39-darwin.so", "");
-    fs::create_dir_all(folder.join("modes/extra")).expect("created");
+    fs::create_dir_all(folder.join("modes")).expect("created");
     write("modes/__init__.py", "import os\nos.mode = 'dry'");
-    let dry = "from typing import TYPE_CHECKING\nif TYPE_CHECKING: import orjson\n\
-        import colorsys\nfrom .extra import rate";
-    write("modes/dry.py", dry);
-    write("modes/extra/rate.py", "PERCENT = 3");
-    write("modes/fast.py", "import orjson");
     let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
     write("app.py", &app);
     let output = Command::new("python3")
@@ -115,17 +110,14 @@ fn a_project_file_that_a_library_uses_fails_the_build_if_each_instance_imports_a
 
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
-fn a_module_of_the_project_runs_only_when_its_import_statement_does() {
+fn the_build_warns_of_a_project_module_that_only_a_function_imports() {
     require(&["python3"]);
-    let lines = "def rate():\n from modes import dry\n return dry.rate.PERCENT";
-    let check = "import os, shutil, sys\n\
-        assert not hasattr(os, 'mode') and 'colorsys' in sys.modules\n\
-        shutil.rmtree('modes')\n\
-        assert app.rate() == 3 and os.mode == 'dry'";
-    assert_eq!(import_then(lines, &format!("{START}\n{check}")), Ok(()));
-    is_refused("def parse():\n import modes.fast", "a native extension");
-    let optional = "def parse():\n try: import modes.fast\n except ImportError: pass";
-    assert_eq!(import(optional), Ok(()));
+    let script = "import os\nfrom oncue_entry import exits\n\
+        os.makedirs('out', exist_ok=True)\nexits.end_build()\n\
+        assert 'only a function imports modes' in open('out/warnings').read()";
+    assert_eq!(import_then("def dry():\n import modes", script), Ok(()));
+    let at_top = import_then("import modes\ndef dry():\n import modes", script);
+    assert!(at_top.expect_err("no warning").contains("AssertionError"));
 }
 
 #[test]

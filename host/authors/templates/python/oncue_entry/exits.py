@@ -91,3 +91,8 @@ def end_build() -> None:
     buffering = {"logging"} if _has_buffering_log_handler() else set()
     with open(f"{imports.PROJECT}out/warnings", "w") as file:
         file.writelines(map(_warning, sorted(_packages | buffering)))
+        for module in sorted(imports.run_early):
+            file.write(
+                f"warning: only a function imports {module}, but the build runs its top-level code "
+                "even if that import never does; move any conditional effects into a function\n"
+            )

@@ -34,8 +34,6 @@ SETS_VARIABLE = type(os.environ).__setitem__.__code__
 URANDOM = os.urandom
 # The flag of a function's code. Importing it from `inspect` would enlarge every component.
 CO_OPTIMIZED = 1
-# A seed that is at least this large may be a reading of the clock.
-SMALLEST_CLOCK_SEED = 10**9
 # The unqualified names of the native functions whose results vary.
 VARYING = {"random", "getrandbits", "urandom"} | CLOCKS | DATE_CLOCKS
 # The native functions that read a file or folder, and those that only read its metadata.
@@ -62,6 +60,18 @@ def _is_clock(called: Any) -> bool:
     if called.__name__ in DATE_CLOCKS:
         return isinstance(called.__self__, type) and issubclass(called.__self__, date)
     return called.__qualname__ in CLOCKS
+
+
+def _is_literal(value: object, frame: FrameType | None) -> bool:
+    """Returns whether `value` may be written in the code that runs in the innermost import."""
+    # Python 3.14 keeps small integers out of a code object's constants.
+    if isinstance(value, int) and 0 <= value < 256:
+        return True
+    while frame is not None:
+        if any(it is value for it in frame.f_code.co_consts):
+            return True
+        frame = None if frame.f_code.co_name == "<module>" else frame.f_back
+    return False
 
 
 def _has_getpid_function(code: CodeType) -> bool:
@@ -247,9 +257,8 @@ class Snapshot:
 
     def _note_seed(self, frame: FrameType) -> None:
         generator, seed = frame.f_locals["self"], frame.f_locals["a"]
-        is_large = isinstance(seed, (int, float)) and seed >= SMALLEST_CLOCK_SEED
         package = _importing(frame).partition(".")[0]
-        if seed is None or (is_large and package in self._reading_clock):
+        if seed is None or (package in self._reading_clock and not _is_literal(seed, frame)):
             self._generators.add(generator)
             return
         # An explicit seed is meant to repeat, but componentize-py reseeds the shared generator.
