@@ -4,12 +4,14 @@
 import _threading_local
 import itertools
 import threading
+import time
 from collections.abc import Callable
 from contextvars import Context
 from typing import Any
 
 _current_ident = threading.get_ident()
 _idents = itertools.count(_current_ident + 1)
+_wait = threading.Condition.wait
 
 
 class _Worker:
@@ -57,7 +59,16 @@ class Workers:
             self._idle.append(worker)
 
 
+def _sleep_and_wait(self: threading.Condition, timeout: float | None = None) -> bool:
+    """Sleeps for the timeout, because a native timed wait returns at once without threads."""
+    if timeout is not None and timeout > 0:
+        time.sleep(timeout)
+        timeout = 0
+    return _wait(self, timeout)
+
+
 def install() -> None:
+    threading.Condition.wait = _sleep_and_wait  # type: ignore[method-assign]
     # Unlike the native class, the standard library's Python version follows `current_thread`. As a
     # static method, `get_ident` stays unbound in a class attribute, like the native function.
     get_ident = staticmethod(lambda: _current_ident)
