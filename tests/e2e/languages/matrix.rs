@@ -230,6 +230,8 @@ impl Matrix {
         assert_eq!(self.answer("adds -5000000000"), "-5000000000");
         assert_eq!(self.answer("expiry 5000000000.5"), "put");
         assert_eq!(self.answer("byte 65"), "A");
+        // The engine stores a concatenation as a rope if its right operand exceeds 512 characters.
+        assert_eq!(self.answer("compares 513"), "true true true true true");
         for (body, words) in [
             ("adds 12.5", "delta must be"),
             ("expiry soon", "expiry must be"),
@@ -273,7 +275,13 @@ impl Matrix {
     }
 
     fn python_drops_no_work(&self) {
-        for case in ["leaves-timer", "thread", "cycle", "run-library-task"] {
+        for case in [
+            "leaves-timer",
+            "thread",
+            "waits",
+            "cycle",
+            "run-library-task",
+        ] {
             assert_eq!(self.answer(&format!("{case} done")), "done");
         }
         for case in ["race", "run-race"] {

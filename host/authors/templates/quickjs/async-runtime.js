@@ -73,3 +73,44 @@ export function superOf(receiver, read, write) {
   };
   return { properties: new Proxy({}, properties), methods: new Proxy({}, methods) };
 }
+
+/** @type {(value: unknown) => boolean} */
+const isObject = (value) =>
+  typeof value === "object" ? value !== null : typeof value === "function";
+
+/**
+ * Converts an object as `==` does, and returns any other value unchanged.
+ * @param {any} value
+ * @returns {unknown}
+ */
+function toPrimitive(value) {
+  if (!isObject(value)) return value;
+  const convert = value[Symbol.toPrimitive];
+  if (convert !== undefined && convert !== null) {
+    const result = Reflect.apply(convert, value, ["default"]);
+    if (!isObject(result)) return result;
+  } else {
+    for (const name of ["valueOf", "toString"]) {
+      const method = value[name];
+      const result = typeof method === "function" ? Reflect.apply(method, value, []) : value;
+      if (!isObject(result)) return result;
+    }
+  }
+  throw new TypeError("Cannot convert object to primitive value");
+}
+
+/** The engine's own `==`. It is compiled from a string so that the build does not rewrite it. */
+const engineEquals = Function("left", "right", "return left == right");
+
+/**
+ * Evaluates `left == right`. The engine stores a long concatenation as a rope, and its own `==`
+ * reports that a rope differs from a flat string with the same characters.
+ * @param {unknown} left
+ * @param {unknown} right
+ */
+export function equals(left, right) {
+  if (typeof left === typeof right) return left === right;
+  if (typeof left === "string") right = toPrimitive(right);
+  else if (typeof right === "string") left = toPrimitive(left);
+  return typeof left === typeof right ? left === right : engineEquals(left, right);
+}

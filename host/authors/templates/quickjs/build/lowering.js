@@ -7,6 +7,8 @@
 // A function's parameters and body move into the generator together, so the engine still decides
 // every question of scope. Only expressions that a generator would read differently are replaced.
 // Every line keeps its number, so the source map stays valid.
+//
+// The same pass replaces `==` and `!=`, which the engine evaluates wrongly for some long strings.
 
 import { parse, tokTypes, tokenizer } from "acorn";
 
@@ -86,6 +88,19 @@ function withoutLabels(node) {
   return node.type === "LabeledStatement" ? withoutLabels(node.body) : node;
 }
 
+/**
+ * Returns whether `node` is an `==` or `!=` that may compare two long strings.
+ * @type {(node: Node) => boolean}
+ */
+function mayCompareStrings({ operator, left, right }) {
+  if (operator !== "==" && operator !== "!=") return false;
+  // Unary operators cover `typeof`, negative numbers, and esbuild's `void 0` for `undefined`.
+  return ![left, right].some(
+    ({ type, value, regex }) =>
+      type === "UnaryExpression" || (type === "Literal" && !regex && typeof value !== "string"),
+  );
+}
+
 /** Collects the edits for one file. Edits at the same offset apply in creation order. */
 class Rewriter {
   #code;
@@ -157,6 +172,7 @@ class Rewriter {
         return this.#call(node, parent, scope);
       case "BinaryExpression":
       case "AssignmentExpression":
+        if (mayCompareStrings(node)) return this.#equality(node, parent, scope);
         if (!node.operator.startsWith("/") || !this.#code.endsWith("of", node.left.end)) break;
         // When the engine looks ahead, it takes a slash after `of` for a regular expression.
         this.#edit(node.left.start, "(");
@@ -209,6 +225,23 @@ class Rewriter {
     if (place) this.#edit(node.start, `${RUNTIME}.watch(`);
     this.#children(node, parent, scope);
     if (place) this.#edit(node.end, `, ${JSON.stringify(place)})`);
+  }
+
+  /**
+   * Rewrites `a == b` as `equals(a, b)`, and `a != b` as its negation.
+   * @type {(node: Node, parent: Node, scope: Scope) => void}
+   */
+  #equality(node, parent, scope) {
+    const { left, right } = node;
+    this.#edit(node.start, `${node.operator === "!=" ? "!" : ""}${RUNTIME}.equals(`);
+    this.visit(left, node, scope, parent);
+    // A comment may contain the operator too.
+    const between = this.#code.slice(left.end, right.start);
+    for (const { type, start, end } of tokenizer(between, { ecmaVersion: "latest" })) {
+      if (type === tokTypes.equality) this.#edit(left.end + start, ",", left.end + end);
+    }
+    this.visit(right, node, scope, parent);
+    this.#edit(node.end, ")");
   }
 
   /**
