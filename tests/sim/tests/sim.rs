@@ -138,7 +138,7 @@ fn sim(arguments: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&text).into())
 }
 
-fn pass_and_reach(mode: Mode, seeds: Range<u64>, situations: &[&str]) {
+fn pass_and_reach(mode: Mode, seeds: impl Iterator<Item = u64>, situations: &[&str]) {
     let reached: BTreeSet<_> = seeds
         .flat_map(|seed| pass(mode, seed).reached.into_keys())
         .collect();
@@ -170,7 +170,8 @@ fn three_managers_pass_the_fixed_seeds_and_reach_the_hard_situations() {
         managers: 3,
         workers: 1,
     };
-    pass_and_reach(mode, 0..48, &CHANNEL_SITUATIONS);
+    // Few seeds have a failover during a move, as the last two do.
+    pass_and_reach(mode, (0..48).chain([69, 73]), &CHANNEL_SITUATIONS);
 }
 
 #[test]
