@@ -29,7 +29,16 @@ impl PluginEntry {
         if !self.is_defined || state.serving().is_some() {
             return false;
         }
-        matches!(state, ServingState::Quarantined { .. }) || !self.has_reliable_manifest(plugin)
+        match state {
+            ServingState::Quarantined { .. } => true,
+            // Without a component, even a blank manifest file must give up the plugin's queues.
+            ServingState::Missing if self.has_manifest_file() => false,
+            _ => !self.has_reliable_manifest(plugin),
+        }
+    }
+
+    fn has_manifest_file(&self) -> bool {
+        (self.wanted.as_ref()).is_some_and(|wanted| wanted.manifest_text.is_some())
     }
 
     /// Returns whether the effective manifest can apply before the component has loaded. That is
