@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use oncue_core::unit_of_work::Unit;
@@ -16,9 +17,9 @@ use parking_lot::Mutex;
 use super::{new_home, options};
 use crate::rig::{NOW, queue, record};
 
-/// A directory or file whose syncs block while the mutex is locked.
+/// A directory or file whose syncs block while the mutex is locked. A blocked sync sends a signal.
 #[derive(Debug)]
-struct Gated<T>(T, Arc<Mutex<()>>);
+struct Gated<T>(T, Arc<Mutex<()>>, Sender<()>);
 
 impl Disk for Gated<Directory> {
     fn list(&self) -> io::Result<Vec<String>> {
@@ -26,7 +27,11 @@ impl Disk for Gated<Directory> {
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        Ok(Box::new(Gated(self.0.open(name)?, self.1.clone())))
+        Ok(Box::new(Gated(
+            self.0.open(name)?,
+            self.1.clone(),
+            self.2.clone(),
+        )))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -56,6 +61,9 @@ impl DiskFile for Gated<Box<dyn DiskFile>> {
     }
 
     fn sync(&self) -> io::Result<()> {
+        if self.1.is_locked() {
+            self.2.send(()).ok();
+        }
         drop(self.1.lock());
         self.0.sync()
     }
@@ -105,7 +113,8 @@ fn a_sync_that_hangs_for_a_minute_is_reported_until_it_returns() {
     let (home, clock) = (new_home(), Arc::new(ManualClock::new(NOW)));
     let gate = Arc::new(Mutex::new(()));
     let directory = Directory::new(home.path()).expect("a directory");
-    let disk = Arc::new(Gated(directory, gate.clone()));
+    let (signal, waiting) = channel();
+    let disk = Arc::new(Gated(directory, gate.clone(), signal));
     let options = EmbeddedOptions {
         clock: clock.clone(),
         guard_interval: Duration::from_secs(3600),
@@ -115,16 +124,19 @@ fn a_sync_that_hangs_for_a_minute_is_reported_until_it_returns() {
     let store = EmbeddedStore::open_on(disk, tables, options).expect("a store");
 
     let closed = gate.lock();
+    waiting.try_iter().for_each(drop);
     let commit = store.commit(Unit {
         records: vec![record(&queue("q"), Some("defined"))],
         ..Unit::default()
     });
-    let seconds = (1..30_000).find(|_| {
-        std::thread::sleep(Duration::from_millis(1));
-        clock.advance(1000);
-        store.is_stalled()
-    });
-    assert!(seconds.is_some_and(|it| it >= 60), "{seconds:?}");
+    // The committer has read the clock by the time that its sync reaches the gate.
+    waiting
+        .recv_timeout(Duration::from_secs(60))
+        .expect("a sync");
+    clock.advance(59_000);
+    assert!(!store.is_stalled());
+    clock.advance(3000);
+    assert!(store.is_stalled());
     assert_eq!(store.status().stopped, None);
 
     drop(closed);
