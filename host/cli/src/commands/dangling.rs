@@ -146,7 +146,7 @@ pub(super) fn warn_of_return(context: &Context, kind: &str, defines: impl Fn(&Pl
         context.screen.say(&format!(
             "warning: plugin \"{name}\" defines this {kind} again at the next restart, failover or \
              reload. The {kind} then runs with the manifest's values, without any pause or altered \
-             attribute. To prevent that, remove the plugin, or define the {kind} again and pause it",
+             attribute. To prevent that, remove the plugin, or define the {kind} and pause it",
             name = plugin.name
         ));
     }
