@@ -43,6 +43,8 @@ pub(crate) struct TakenMessage {
     /// Whether the handler succeeded for this message. If so, the task's history reports the
     /// message as committed once the unit of work is durable.
     pub(crate) is_done: bool,
+    /// Whether the new version in a rollout handled this message.
+    pub(crate) is_by_next_version: bool,
     /// The tracing spans of the handler call for this message. They are not emitted until the
     /// commit is durable.
     pub(crate) trace: Option<Box<CallTrace>>,
@@ -201,6 +203,7 @@ impl OpenUnit {
             is_reply: false,
             has_requests: false,
             is_done: false,
+            is_by_next_version: false,
             trace: None,
         });
     }

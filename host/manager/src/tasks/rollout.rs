@@ -43,8 +43,8 @@ pub(crate) struct RolloutState {
     /// The reason why the new version is being rolled back, if it is. Once this is set, the new
     /// version gets no more messages.
     pub(crate) taken_back: Option<String>,
-    /// The messages whose work a database refused to commit for the new version. Their next
-    /// delivery goes to the current version.
+    /// The messages whose work a database or the store refused to commit for the new version.
+    /// Their next delivery goes to the current version.
     pub(crate) refused: BTreeSet<MessageId>,
 }
 
@@ -80,16 +80,28 @@ impl RolloutState {
                 micros,
             } => {
                 self.tally.next.add(false, fuel, micros);
-                if self.refused.len() >= MAX_REFUSED {
-                    self.refused.pop_first();
-                }
-                self.refused.insert(message);
+                self.pass_to_current(message);
                 return true;
             }
             Success::Current { fuel, micros } => self.tally.current.add(false, fuel, micros),
             Success::Fallback(..) => {}
         }
         false
+    }
+
+    /// Recounts the new version's successful call for `message` as a failure, because its work was
+    /// too large for the store. The current version gets the message next.
+    pub(crate) fn count_oversized(&mut self, message: MessageId) {
+        self.tally.next.handled = self.tally.next.handled.saturating_sub(1);
+        self.tally.next.failed += 1;
+        self.pass_to_current(message);
+    }
+
+    fn pass_to_current(&mut self, message: MessageId) {
+        if self.refused.len() >= MAX_REFUSED {
+            self.refused.pop_first();
+        }
+        self.refused.insert(message);
     }
 
     /// Evaluates the rollout and returns the verdict. A verdict to roll back is final.

@@ -127,6 +127,25 @@ fn however_the_next_version_fails_only_the_work_of_the_current_one_remains() {
 }
 
 #[test]
+fn work_of_the_next_version_that_is_too_large_for_the_store_is_a_regression() {
+    for pipelines in [false, true] {
+        let (mut rig, store) = Rig::faulty();
+        store.set_pipelines(pipelines);
+        roll_out(&mut rig, &[("rollout.share", "100")]);
+        let out = run(&mut rig, &["a"], |side, _| {
+            if side == Side::Next {
+                store.refuse_commit(oncue_store::CommitError::TooLarge { bytes: 2, max: 1 });
+            }
+            CallEnd::Ok
+        });
+        assert_eq!(out, ["Current a"]);
+        let view = view(&mut rig);
+        let counts = (view.next.handled, view.next.failed, view.regressions);
+        assert_eq!(counts, (0, 1, 1));
+    }
+}
+
+#[test]
 fn a_message_that_both_versions_fail_is_charged_once_and_is_no_regression() {
     let mut rig = Rig::new();
     roll_out(&mut rig, &[("rollout.share", "100")]);

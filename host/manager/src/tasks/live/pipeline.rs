@@ -14,7 +14,7 @@ use std::task::Poll;
 
 use oncue_core::canary::canary;
 use oncue_core::definition::TriggerType;
-use oncue_core::message::{Message, MessageId};
+use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Chain, Disposition, OwnerId, Receipt, StateWrite, TaskRow, Unit};
 use oncue_store::{Commit, CommitError};
@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 
 use super::dead_letter_exchange;
+use super::settle::Oversized;
 use super::submitted::{Submitted, leave_in_doubt};
 use crate::contract::port::PortError;
 use crate::queues::databases::intent::Doubt;
@@ -59,7 +60,7 @@ struct ChainState {
     refusal: Option<CommitError>,
     /// The input messages of a unit of work that was too large to commit, although the handler
     /// succeeded.
-    oversized: Vec<(QueueName, MessageId)>,
+    oversized: Vec<Oversized>,
 }
 
 impl ChainState {
@@ -139,7 +140,7 @@ impl Pipeline {
 
     /// Removes and returns the input messages of a unit of work that was too large to commit,
     /// although the handler succeeded.
-    pub(super) fn take_oversized(&self) -> Vec<(QueueName, MessageId)> {
+    pub(super) fn take_oversized(&self) -> Vec<Oversized> {
         std::mem::take(&mut self.state.lock().oversized)
     }
 
@@ -462,10 +463,7 @@ impl Pipeline {
                         .taken
                         .iter()
                         .filter(|it| it.is_done && !it.is_reply);
-                    let handled = handled.map(|it| &it.delivered);
-                    state.oversized = handled
-                        .map(|it| (it.queue.clone(), it.message.header.id))
-                        .collect();
+                    state.oversized = handled.map(Oversized::from).collect();
                 }
                 state.refusal.get_or_insert(error);
             }

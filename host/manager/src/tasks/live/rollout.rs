@@ -1,8 +1,8 @@
 //! Calls the handler during a gradual rollout. The task runs the plugin's current version, and
 //! routes some calls to the new version. If the new version fails, its call is rolled back without
 //! counting an attempt or delaying the message. The current version is then called in the same unit
-//! of work, and its result decides the message's outcome. If a database refuses to commit the new
-//! version's work, the current version gets the message in a later unit.
+//! of work, and its result decides the message's outcome. If a database or the store refuses to
+//! commit the new version's work, the current version gets the message in a later unit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -60,6 +60,7 @@ impl Rollout {
                         micros,
                     },
                 );
+                mark_as_handled_by_next(session, delivered);
                 let remark = || format!("by {}", self.name());
                 session.progress.lock().remark(header.id, remark);
                 return Ok(report);
@@ -197,6 +198,13 @@ impl LiveSession {
         };
         let success = sql.rollout_successes.lock().pop();
         success.is_some_and(|it| rollout.status.lock().count_refused(it))
+    }
+}
+
+/// Records that the new version handled `delivered`, in case the store refuses the commit.
+fn mark_as_handled_by_next(session: &LiveSession, delivered: &Arc<Delivered>) {
+    for taken in &mut session.unit.lock().taken {
+        taken.is_by_next_version |= Arc::ptr_eq(&taken.delivered, delivered);
     }
 }
 

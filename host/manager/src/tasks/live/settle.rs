@@ -8,6 +8,8 @@ use std::time::Duration;
 use oncue_core::backout::{self, Blame, Case, Culprit, Decision, Trouble};
 use oncue_core::canary::canary;
 use oncue_core::definition::{QueueAttributes, Style};
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::{CommitError, Select};
@@ -16,8 +18,27 @@ use super::failures::keep_failure;
 use super::session::LiveSession;
 use crate::contract::task::{CallReport, Delivered};
 use crate::observe::traces::call::CallTrace;
+use crate::tasks::open_unit::TakenMessage;
 use crate::tasks::progress::{backtrace, bare_report, detail, is_guest_fault, outcome};
 use crate::tasks::target::TargetGate;
+
+/// An input message of a unit of work that was too large to commit.
+#[derive(Debug)]
+pub(super) struct Oversized {
+    queue: QueueName,
+    id: MessageId,
+    is_by_next_version: bool,
+}
+
+impl From<&TakenMessage> for Oversized {
+    fn from(taken: &TakenMessage) -> Self {
+        Self {
+            queue: taken.delivered.queue.clone(),
+            id: taken.delivered.message.header.id,
+            is_by_next_version: taken.is_by_next_version,
+        }
+    }
+}
 
 impl LiveSession {
     /// Decides what happens to each message of a failed unit of work, such as a retry or
@@ -188,17 +209,23 @@ impl LiveSession {
     /// identical retry would fail again.
     ///
     /// If the unit held several handler calls, their messages are retried one at a time instead.
+    /// If the new version in a rollout made the call, the current version gets the message.
     pub(super) async fn fail_oversized(&self, error: &CommitError) {
         // The failed commit returned the messages to their queues. They must be taken again before
         // a failed attempt can be counted.
         let handled = self.pipeline.take_oversized();
         if handled.len() > 1 && !self.spec.component.style.works_the_queue() {
             // Each call of the batch may fit on its own.
-            let sequences = handled.iter().map(|(_, id)| id.sequence);
+            let sequences = handled.iter().map(|it| it.id.sequence);
             return self.queue_state.failed_together(sequences);
         }
+        if let (Some(rollout), [message]) = (self.rollout.get(), &*handled)
+            && message.is_by_next_version
+        {
+            return rollout.status.lock().count_oversized(message.id);
+        }
         let owner = self.pipeline.owner();
-        for (queue, id) in handled {
+        for Oversized { queue, id, .. } in handled {
             let Some(queue_state) = self.shared.queue_state(&queue) else {
                 continue;
             };
