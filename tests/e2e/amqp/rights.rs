@@ -3,7 +3,7 @@
 use super::client::{Client, Kind, Result};
 use super::frames::Properties;
 use super::start;
-use crate::auth::token;
+use crate::auth::{ask, token};
 use crate::host::Dirs;
 
 #[track_caller]
@@ -253,4 +253,43 @@ fn http_gives_no_way_around_the_guards_of_amqp() {
     send("DELETE", &own, json, "").expect(409);
     client.put("billing", "forbidden");
     assert_refused(client.declare("mine", Kind::Passive));
+}
+
+#[test]
+fn closing_a_connection_reveals_no_dead_letters() {
+    let dirs = Dirs::new();
+    let admin = token(&dirs, &["admin", "--role", "admin"]);
+    let create = |own: &[&str]| {
+        let shared = ["--role=application", "--operate=*", "--browse=mine"];
+        token(&dirs, &[own, &shared[..]].concat())
+    };
+    let narrow = create(&["narrow"]);
+    let reader = create(&["reader", "--browse=used", "--browse=own"]);
+    let (host, address) = start(&dirs, &[]);
+    let into_mine = [
+        ("x-dead-letter-exchange", "".into()),
+        ("x-dead-letter-routing-key", "mine".into()),
+    ];
+    // The first connection consumes a shared queue. The second owns a queue without consuming it.
+    for (queue, kind) in [("used", Kind::Durable), ("own", Kind::Exclusive)] {
+        let client = &mut Client::login(&address, "", &admin).expect("a login");
+        client.declare("mine", Kind::Durable).expect("a queue");
+        let declared = client.declare_with(queue, kind, &into_mine);
+        declared.expect("a queue");
+        if queue == "used" {
+            let consumer = client.consume(queue, "c", [false, false]);
+            consumer.expect("a consumer");
+        }
+        let listed = ask(&host, &admin, "GET", "/v1/connections").json();
+        let open = listed["connections"].as_array().expect("connections");
+        let newest = open.iter().filter_map(|it| it["id"].as_u64()).max();
+        let path = format!("/v1/connections/{}", newest.expect("a connection"));
+
+        let problem = ask(&host, &narrow, "DELETE", &path).expect(403).json();
+        let detail = problem["detail"].as_str().expect("a detail");
+        let right = format!("\"browse\" on queue \"{queue}\"");
+        assert!(detail.contains(&right), "{detail}");
+        client.sync().expect("the connection is still open");
+        ask(&host, &reader, "DELETE", &path).expect(204);
+    }
 }

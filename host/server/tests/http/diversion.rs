@@ -6,6 +6,7 @@ use oncue_core::definition::QUEUE_ATTRIBUTES;
 use serde_json::{Value, json};
 
 use crate::guarded::{Guarded, patterns};
+use crate::machines::seat;
 
 const DEAD_LETTER: &str = "oncue.dead-letter";
 const SETS: &str = "/v1/definitions";
@@ -402,4 +403,85 @@ async fn stopping_deliveries_reveals_no_dead_letters() {
         let body = json!({"on": on});
         guarded.json(&made[0], "POST", path, body).await.is(status);
     }
+}
+
+#[tokio::test]
+async fn a_current_or_former_backout_queue_cannot_be_used_to_divert_messages() {
+    let set = json!({
+        "queue": {"mine": {}, "former": {}, "failed": {}, "source": {"backout-queue": "failed"}},
+        "declared": {"source": to_queue("mine")},
+    });
+    let (guarded, admin, made) = with_operators("mine", "source").await;
+    guarded.json(&admin, "POST", SETS, set).await.is(200);
+    for action in ["failed/retry", "failed/redrive", "former/redrive"] {
+        let path = format!("/v1/queues/{action}");
+        guarded.call(&made[0], "POST", &path).await.is(403);
+        guarded.call(&made[1], "POST", &path).await.is(200);
+    }
+}
+
+/// Starts a server, and returns it with the administrator's token and two tokens that may operate
+/// everything and browse `readable`. Only the second of them may also browse `source`.
+async fn with_operators(readable: &str, source: &str) -> (Guarded, String, Vec<String>) {
+    let operator = |browse: &[&str]| Grants {
+        operate: patterns(&["*"]),
+        browse: patterns(browse),
+        ..Grants::default()
+    };
+    let tokens = [
+        ("narrow", Role::Application, operator(&[readable])),
+        ("reader", Role::Application, operator(&[readable, source])),
+    ];
+    Guarded::with(&tokens).await
+}
+
+/// Asserts that a POST to `path` is refused because `token` may not read `queue`.
+async fn assert_needs_browse(guarded: &Guarded, token: &str, path: &str, queue: &str) {
+    let response = guarded.call(token, "POST", path).await;
+    let problem = response.problem(403, "not-permitted");
+    let detail = problem["detail"].as_str().expect("a detail");
+    let right = format!("\"browse\" on queue \"{queue}\"");
+    assert!(detail.contains(&right), "{path}: {detail}");
+}
+
+#[tokio::test]
+async fn pausing_a_process_or_draining_a_machine_reveals_no_dead_letters() {
+    let set = json!({
+        "process": {"p": {}, "idle": {}},
+        "queue": {"mine": {}, "cards": {"process": "p"}},
+        "declared": {"cards": to_queue("mine")},
+    });
+    let (guarded, admin, made) = with_operators("mine", "cards").await;
+    let (narrow, reader) = (&made[0], &made[1]);
+    guarded.json(&admin, "POST", SETS, set).await.is(200);
+    let _worker = seat(&guarded.server, "w");
+    let drain = "/v1/machines/w/drain";
+    for path in ["/v1/processes/p/pause", drain] {
+        assert_needs_browse(&guarded, narrow, path, "cards").await;
+        guarded.call(reader, "POST", path).await.is(200);
+    }
+    for path in ["/v1/processes/p/resume", "/v1/processes/idle/pause"] {
+        guarded.call(narrow, "POST", path).await.is(200);
+    }
+    guarded.call(narrow, "DELETE", drain).await.is(200);
+}
+
+#[tokio::test]
+async fn stopping_a_channel_or_setting_its_messages_aside_reveals_no_messages() {
+    let (guarded, admin, made) = with_operators(DEAD_LETTER, "to.berlin").await;
+    let (narrow, reader) = (&made[0], &made[1]);
+    let berlin = "/v1/channels/berlin";
+    let channel = json!({"url": "https://berlin.example", "token-secret": "key"});
+    guarded.json(&admin, "PUT", berlin, channel).await.is(201);
+    // Dead letters go to the dead-letter queue if the transmission queue is full.
+    let set = json!({"declared": {"cards": to_queue("failed@berlin")}});
+    guarded.json(&admin, "POST", SETS, set).await.is(200);
+    let stop = format!("{berlin}/stop");
+    for path in [&stop, &format!("{berlin}/reset?choice=set-aside")] {
+        assert_needs_browse(&guarded, narrow, path, "to.berlin").await;
+        guarded.call(reader, "POST", path).await.is(200);
+    }
+    guarded.call(reader, "POST", &stop).await.is(200);
+    let resend = format!("{berlin}/reset?choice=resend");
+    guarded.call(narrow, "POST", &resend).await.is(200);
 }

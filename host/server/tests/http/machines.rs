@@ -18,7 +18,7 @@ impl TaskHost for Refusing {
     }
 }
 
-fn seat(server: &Server, name: &str) -> WorkerSeat {
+pub(crate) fn seat(server: &Server, name: &str) -> WorkerSeat {
     let offer = Offer::new(
         name.parse().expect("a name"),
         ManagerConfig::default().capacity,

@@ -36,52 +36,66 @@ impl Session {
         }
     }
 
-    /// Fails if making messages ready early could expose those of `queue` to a client that may not
-    /// read them. The queue could overflow, or a message could use up its attempts.
+    /// Fails if making messages ready early could expose messages to a client that may not read
+    /// them. `queue` could fill up, as it does when it is stopped, or a message could fail on it.
     pub(super) fn check_early_delivery(&self, queue: &QueueName) -> Result<()> {
-        if self.may_receive_on(queue) || !self.could_read_elsewhere(queue) {
-            return Ok(());
-        }
-        let backout = self.handle().dead_letters().expected_backout_queue(queue);
-        let could_gain = backout.is_some_and(|it| self.could_read_along(queue, &it))
-            || self.definitions().gains_from_fallback(queue)
-            || self.could_read_dead_letters(queue);
-        match could_gain {
+        self.check_queue_stop(queue)?;
+        match self.could_read_failures(queue) {
             true => Err(self.stop_refusal(queue)),
             false => Ok(()),
         }
     }
 
-    /// Fails if a redrive from `holder` could fill a queue whose overflow the client could read.
+    /// Returns whether the client could gain access to a message that fails or expires on `queue`.
+    fn could_read_failures(&self, queue: &QueueName) -> bool {
+        if self.may_receive_on(queue) || !self.could_read_elsewhere(queue) {
+            return false;
+        }
+        let backout = self.handle().dead_letters().expected_backout_queue(queue);
+        backout.is_some_and(|it| self.could_read_along(queue, &it))
+            || self.definitions().gains_from_fallback(queue)
+            || self.could_read_dead_letters(queue)
+    }
+
+    /// Returns whether the client could gain access to a message that is pushed out of `queue`.
+    fn could_read_overflow(&self, queue: &QueueName) -> bool {
+        let declaration = self.handle().declared().declaration(queue);
+        declaration.is_some_and(|it| {
+            it.arguments.max_length.is_some() || it.arguments.max_length_bytes.is_some()
+        }) && !self.may_receive_on(queue)
+            && self.could_read_elsewhere(queue)
+            && self.could_read_dead_letters(queue)
+    }
+
+    /// Fails if a redrive from `holder` could expose messages to a client that may not read them.
     /// `from` is the only destination, if the request names one.
     pub(super) fn check_redrive(&self, holder: &QueueName, from: Option<&QueueName>) -> Result<()> {
         if self.identity().role.gives(Right::Browse) {
             return Ok(());
         }
         // A hidden name must not change the result, because that would reveal the queue's settings.
+        // Any queue can be a destination, because it may once have had `holder` as backout queue.
         let destinations = match from.filter(|it| self.identity().sees(it)) {
             Some(from) => vec![from.clone()],
-            None if holder.is_dead_letter() => {
-                let flows = self.handle().queues().flows().into_iter();
-                flows.map(|flow| flow.queue).collect()
-            }
-            None => self.handle().dead_letters().sources_of(holder),
+            None => Vec::from_iter(
+                self.handle()
+                    .queues()
+                    .flows()
+                    .into_iter()
+                    .map(|it| it.queue),
+            ),
         };
-        let could_gain = |queue: &QueueName| {
-            let declaration = self.handle().declared().declaration(queue);
-            declaration.is_some_and(|it| {
-                it.arguments.max_length.is_some() || it.arguments.max_length_bytes.is_some()
-            }) && !self.may_receive_on(queue)
-                && self.could_read_elsewhere(queue)
-                && self.could_read_dead_letters(queue)
+        let could_gain = |queue: &QueueName| match self.may_receive_on(holder) {
+            true => self.could_read_overflow(queue),
+            false => self.could_read_failures(queue),
         };
         if !destinations.iter().any(could_gain) {
             return Ok(());
         }
         let text = format!(
-            "token \"{token}\" may not redrive from queue \"{holder}\". The messages could fill a \
-             queue that the token may not read, and the token could read its overflow. Select one \
-             source queue, or ask an operator to do it",
+            "token \"{token}\" may not redrive from queue \"{holder}\". The messages could return \
+             to a queue that the token may not read, but whose dead letters it could read. Select \
+             one source queue on which the token has a right, or ask an operator to do it",
             token = self.identity().name
         );
         Err(ApiError::new(Code::NotPermitted, text))
