@@ -6,6 +6,7 @@
 //! overtake another.
 
 mod attributes;
+mod routes;
 
 use std::collections::BTreeSet;
 
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 pub use self::attributes::{
     AttributeValues, attribute_values, process_values, required_changes, required_process_changes,
 };
+pub use self::routes::publish_routes;
 use crate::definition::{ProcessAttributes, QueueAttributes};
 use crate::names::{ManagerName, QueueName};
 use crate::quantity::{format_bytes, number_of};
@@ -219,6 +221,10 @@ pub struct Precautions {
     /// manager. Empty if the queue has no process, or if that manager does not report them.
     #[serde(skip_serializing_if = "AttributeValues::is_empty")]
     pub process: AttributeValues,
+    /// The [routes](publish_routes) that the handler's published messages can take on the source
+    /// queue manager. Empty if there are none, or if that manager does not report them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub routes: BTreeSet<String>,
 }
 
 impl Precautions {

@@ -169,6 +169,17 @@ fn a_home_that_disagrees_refuses_or_is_gone_is_named() {
 }
 
 #[test]
+fn a_move_warns_of_an_output_queue_that_stays_behind() {
+    let (paris, berlin) = pair();
+    for site in [&paris, &berlin] {
+        site.says("queue define results trigger=none", 0, "");
+        site.says("process define billing output=results", 0, "");
+        site.says("queue alter orders process=billing", 0, "");
+    }
+    berlin.says("queue move orders --to paris", 0, "do not move: results");
+}
+
+#[test]
 fn a_client_that_puts_notices_no_move_by_command_or_console() {
     let (paris, berlin) = pair();
     let mut count = 0;

@@ -9,8 +9,10 @@ use std::collections::BTreeSet;
 use oncue_api_types::client::{BindingsPage, ExchangesPage, PluginView, PluginsPage, QueuesPage};
 use oncue_core::amqp;
 use oncue_core::code::Code;
+use oncue_core::definition::Pattern;
 use oncue_core::names::QueueName;
 use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::items;
 use serde_json::Value;
 
 use super::Context;
@@ -118,6 +120,61 @@ pub(super) fn warn_of_backouts(context: &Context, queue: &str) {
         &problem,
         fix,
     );
+}
+
+/// Warns if the moving queue `queue` or its handler sends messages to queues that have no home,
+/// because those names refer to different queues at the queue manager `to`.
+pub(super) fn warn_of_local_outputs(context: &Context, queue: &str, to: &str) {
+    let problem = format!(
+        "queue \"{queue}\" or its handler can send messages to these queues, which have no home \
+         and do not move"
+    );
+    let fix = format!(
+        "after the move, those names refer to the queues of \"{to}\", so consumers here no longer \
+         receive the messages. To keep receiving them here, set the home of each queue to this \
+         queue manager, both here and at \"{to}\""
+    );
+    let found = local_outputs(context, queue).unwrap_or_default();
+    warn(context, Ok(found), &problem, &fix);
+}
+
+/// Returns the queues without a home that `queue` uses as its backout queue, or that its handler
+/// can reach through `output`, `grants.put` or a binding from an exchange in `grants.publish`.
+fn local_outputs(context: &Context, queue: &str) -> Result<BTreeSet<String>, Failure> {
+    let client = &context.client;
+    let view = client.ask(Request::get(&["queues", queue]))?;
+    let process = (view["attributes"]["process"].as_str())
+        .filter(|name| !name.is_empty())
+        .and_then(|name| client.ask(Request::get(&["processes", name])).ok())
+        .unwrap_or_default();
+    let granted = |grant: &str| -> Vec<Pattern> {
+        let texts = items(&process["attributes"]["grants"][grant]).iter();
+        texts
+            .filter_map(|it| Pattern::new(it.as_str()?).ok())
+            .collect()
+    };
+    let (put, publish) = (granted("put"), granted("publish"));
+    let page = client.list("bindings", &[], None);
+    let bindings: BindingsPage = page.and_then(|page| decode(&page)).unwrap_or_default();
+    let bound: BTreeSet<String> = (bindings.bindings.into_iter())
+        .filter(|it| {
+            publish
+                .iter()
+                .any(|grant| grant.matches_text(&it.rule.exchange))
+        })
+        .filter_map(|it| it.rule.queue)
+        .collect();
+    let page: QueuesPage = decode(&client.list("queues", &[], None)?)?;
+    let local = page.queues.into_iter().filter(|it| {
+        it.name != queue && it.attributes["home"] == "" && it.attributes["usage"] == "normal"
+    });
+    let is_output = |name: &String| {
+        process["attributes"]["output"] == name.as_str()
+            || view["attributes"]["backout-queue"] == name.as_str()
+            || bound.contains(name)
+            || QueueName::new(name).is_ok_and(|name| put.iter().any(|it| it.matches(&name)))
+    };
+    Ok(local.map(|it| it.name).filter(is_output).collect())
 }
 
 /// Warns if any queue is still configured to trigger the deleted process definition `process`.

@@ -64,6 +64,10 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
         .wait(CHECK_TIME);
     let mut json = context.client.ask(request)?;
     let mut view: HomeView = decode(&json)?;
+    let stays_here = view.is_here && view.home == to;
+    if !args.force && !stays_here {
+        super::dangling::warn_of_local_outputs(context, name, to);
+    }
     if args.no_wait {
         return done(context, &json, &sentence(&view));
     }

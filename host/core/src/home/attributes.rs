@@ -24,7 +24,8 @@ type Check = (&'static str, bool);
 /// The process attributes whose absence loses data or removes a safeguard without any error.
 ///
 /// Resource limits and the handler's own settings, such as `config`, may differ between queue
-/// managers. Other grants are not compared, because a denied operation returns an error.
+/// managers. Other grants are not compared, because a denied operation returns an error. For the
+/// bindings behind `grants.publish`, see [`super::publish_routes`].
 const COMPARED_PROCESS_ATTRIBUTES: [&str; 6] = [
     "output",
     "path",

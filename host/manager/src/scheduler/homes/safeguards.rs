@@ -5,6 +5,7 @@
 //! None of these is transferred to the destination, so the move is refused or delayed until it is
 //! safe.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::canary::canary;
@@ -12,7 +13,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::{ProcessAttributes, QueueAttributes, TargetAttributes};
 use oncue_core::home::{
     MovePhase, Precautions, Safeguard, Safeguards, attribute_values, process_values,
-    required_changes, required_process_changes,
+    publish_routes, required_changes, required_process_changes,
 };
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::{ManagerName, QueueName};
@@ -44,6 +45,9 @@ use crate::tasks::request_marks;
 /// That message cannot be moved. Any such message that the search misses is detected during the
 /// transfer.
 const MARKS_EXAMINED: usize = 1_000;
+
+/// The maximum number of missing routes that the refusal of a queue move names.
+const ROUTES_NAMED: usize = 5;
 
 impl HomeTable {
     /// Returns a description of what an outgoing queue move is waiting for, or `None` if the move
@@ -123,6 +127,35 @@ fn effective_attributes(targets: &Targets, entry: &QueueEntry) -> QueueAttribute
 fn process_of<'a>(catalog: &'a Catalog, entry: &QueueEntry) -> Option<&'a ProcessAttributes> {
     let process = catalog.processes.get(entry.attributes.process.as_ref()?)?;
     Some(&process.attributes)
+}
+
+fn routes_of(catalog: &Catalog, entry: &QueueEntry) -> BTreeSet<String> {
+    process_of(catalog, entry)
+        .map(|process| publish_routes(process, &catalog.shared.exchanges.read()))
+        .unwrap_or_default()
+}
+
+/// Returns an instruction to the operator if the queue's handler lacks any of the routes that its
+/// published messages can take at the source manager `from`.
+fn missing_routes(
+    catalog: &Catalog,
+    entry: &QueueEntry,
+    from: &ManagerName,
+    wanted: &Precautions,
+) -> Option<String> {
+    let own = routes_of(catalog, entry);
+    let mut missing = wanted.routes.difference(&own);
+    let mut named: Vec<String> = missing.by_ref().take(ROUTES_NAMED).cloned().collect();
+    let more = missing.count();
+    named.extend((more > 0).then(|| format!("and {more} more")));
+    (!named.is_empty()).then(|| {
+        format!(
+            "messages that the queue's handler publishes could be dropped. First add {routes}, \
+             and allow the same exchanges in grants.publish, to match the source queue manager \
+             \"{from}\". To bind a queue that exists only at the source, name it QUEUE@{from}",
+            routes = named.join(", ")
+        )
+    })
 }
 
 fn safeguards_of(catalog: &Catalog, targets: &Targets, entry: &QueueEntry) -> Safeguards {
@@ -236,6 +269,7 @@ pub(super) fn precautions_of(
         process: process_of(catalog, entry)
             .map(process_values)
             .unwrap_or_default(),
+        routes: routes_of(catalog, entry),
     })
 }
 
@@ -390,6 +424,7 @@ pub(super) fn unmet_precautions(
             )
         })
         .collect();
+    unmet.extend(missing_routes(catalog, entry, from, wanted));
     let serving = catalog.handler_of(entry);
     if let Some(digest) = &wanted.version
         && serving.is_none_or(|it| it.digest != *digest)

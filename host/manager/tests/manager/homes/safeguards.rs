@@ -14,6 +14,7 @@ use oncue_store::Store as _;
 
 use super::{A, B, C, Net, refused, to};
 use crate::channels::DEAD;
+use crate::exchanges::bind;
 use crate::rig::Rig;
 use crate::values::{name, plain, ready, retry, update};
 
@@ -136,6 +137,24 @@ fn a_move_is_refused_while_the_process_lacks_an_attribute_at_the_new_home() {
         refused(net.order(A, to(B)), &format!("set {attribute} to"));
         net.at[B].plugin("p", &[(attribute, new)], &[("q", &[])]);
         net.order(A, to(B)).expect(attribute);
+    }
+}
+
+#[test]
+fn a_move_is_refused_while_the_new_home_lacks_a_binding_that_the_handler_publishes_to() {
+    for ledger in ["ledger", "ledger@a"] {
+        let mut net = Net::new();
+        net.define("ledger", &[]);
+        for site in [A, B] {
+            net.at[site].plugin("p", &[("grants.publish", "amq.direct")], &[("q", &[])]);
+        }
+        // The handler cannot publish to this exchange, so the binding is not compared.
+        bind(&mut net.at[A], "amq.fanout", "ledger", "");
+        bind(&mut net.at[A], "amq.direct", "ledger", "paid");
+        bind(&mut net.at[B], "amq.direct", ledger, "refunded");
+        refused(net.order(A, to(B)), "queue \"ledger\" with key \"paid\"");
+        bind(&mut net.at[B], "amq.direct", ledger, "paid");
+        net.order(A, to(B)).expect(ledger);
     }
 }
 
