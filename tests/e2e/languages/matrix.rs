@@ -279,6 +279,7 @@ impl Matrix {
             "leaves-timer",
             "thread",
             "waits",
+            "waits-lock-queue",
             "cycle",
             "run-library-task",
         ] {

@@ -52,7 +52,7 @@ class _Method:
         return _Relay(found) if type(found) is BuiltinFunctionType else found
 
 
-def _swap_methods(methods: list[tuple[type, str, Any]]) -> list[tuple[type, str, Any]]:
+def swap_methods(methods: list[tuple[type, str, Any]]) -> list[tuple[type, str, Any]]:
     """Sets methods of native classes, which refuse `setattr`, and returns the previous ones."""
     previous = [(owner, name, vars(owner)[name]) for owner, name, _ in methods]
     for owner, name, method in methods:
@@ -86,9 +86,9 @@ def installed(names: Collection[str]) -> Iterator[None]:
         # `datetime.time` and the methods that format a date do not read the clock.
         for name in (vars(owner).keys() & names) - {"time", "ctime", "strftime"}
     ]
-    originals = _swap_methods(methods)
+    originals = swap_methods(methods)
     try:
         yield
     finally:
-        _swap_methods(originals)
+        swap_methods(originals)
         _remove_relays()

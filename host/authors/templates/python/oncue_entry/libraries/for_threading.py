@@ -1,6 +1,8 @@
 """Simulates worker threads on the handler's only thread. Each worker has its own identity,
 `threading.local` data and context variables, so that it cannot change those of its caller."""
 
+import _queue
+import _thread
 import _threading_local
 import itertools
 import threading
@@ -9,9 +11,12 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import Any
 
+from ..relays import swap_methods
+
 _current_ident = threading.get_ident()
 _idents = itertools.count(_current_ident + 1)
-_wait = threading.Condition.wait
+_native_acquire = _thread.LockType.acquire
+_native_get = _queue.SimpleQueue.get
 
 
 class _Worker:
@@ -59,16 +64,28 @@ class Workers:
             self._idle.append(worker)
 
 
-def _sleep_and_wait(self: threading.Condition, timeout: float | None = None) -> bool:
-    """Sleeps for the timeout, because a native timed wait returns at once without threads."""
-    if timeout is not None and timeout > 0:
+def _acquire(self: _thread.LockType, blocking: bool = True, timeout: float = -1) -> bool:
+    """Acquires a lock, or sleeps for the timeout if the lock is held."""
+    is_acquired = _native_acquire(self, blocking, timeout)
+    if not is_acquired and timeout > 0:
         time.sleep(timeout)
-        timeout = 0
-    return _wait(self, timeout)
+    return is_acquired
+
+
+def _get(self: Any, block: bool = True, timeout: float | None = None) -> Any:
+    """Removes an item from a `SimpleQueue`, or sleeps for the timeout if the queue is empty."""
+    try:
+        return _native_get(self, block, timeout)
+    except _queue.Empty:
+        if block and timeout:
+            time.sleep(timeout)
+        raise
 
 
 def install() -> None:
-    threading.Condition.wait = _sleep_and_wait  # type: ignore[method-assign]
+    # Without threads, a native timed wait returns at once. Libraries check the types of locks, so
+    # only the methods are replaced. Conditions, events, semaphores and `Queue` wait on a lock.
+    swap_methods([(_thread.LockType, "acquire", _acquire), (_queue.SimpleQueue, "get", _get)])
     # Unlike the native class, the standard library's Python version follows `current_thread`. As a
     # static method, `get_ident` stays unbound in a class attribute, like the native function.
     get_ident = staticmethod(lambda: _current_ident)
