@@ -4,6 +4,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { SourceMap } from "node:module";
 import { build, formatMessages, transform } from "esbuild";
+import { separateBindings } from "./build/bindings.js";
 import { differences } from "./build/differences.js";
 import { featuresOf } from "./build/features.js";
 import { lowerAsync } from "./build/lowering.js";
@@ -89,6 +90,12 @@ function orExit(work) {
   }
 }
 
+/** Returns the output of esbuild, rewritten for the engine. Every line keeps its number. */
+function rewrite(code, sourceType, placeOf) {
+  const lowered = lowerAsync(restoreNames(code, sourceType), sourceType, placeOf);
+  return separateBindings(lowered, sourceType);
+}
+
 // The body of a function, so that entry.js decides when the modules are evaluated.
 const handler = await bundle({
   entryPoints: [process.argv[2]],
@@ -109,9 +116,7 @@ if (errors.length > 0) process.exit(1);
 
 // Bundled apart, so that it is in the snapshot even when the handler's modules are not.
 const features = featuresOf(handler.code).map((module) => `import "./${module}";`);
-handler.code = orExit(() =>
-  lowerAsync(restoreNames(handler.code, "commonjs"), "commonjs", ownPlaces(handler)),
-);
+handler.code = orExit(() => rewrite(handler.code, "commonjs", ownPlaces(handler)));
 const binding = new URL("../node_modules/componentize-qjs/package.json", import.meta.url);
 const runtime = await bundle({
   stdin: {
@@ -124,7 +129,7 @@ const runtime = await bundle({
   tsconfigRaw: {},
 });
 const minified = await transform(
-  orExit(() => lowerAsync(restoreNames(runtime.code, "module"), "module")),
+  orExit(() => rewrite(runtime.code, "module")),
   { target: TARGET, minifyWhitespace: true, legalComments: "eof", lineLimit: 200 },
 );
 

@@ -7,6 +7,7 @@ import { queueMicrotask } from "./loop.js";
 import { Promise } from "./promise.js";
 import { show } from "./show.js";
 import { needInstance } from "./snapshot.js";
+import "./sort.js";
 import { TextDecoder, TextEncoder } from "./text.js";
 
 function logAt(level) {

@@ -12,6 +12,7 @@ import type * as plain from "oncue:handler/types@0.1.0";
 import * as settings from "wasi:config/store@0.2.0-rc.1";
 import { type Bucket, open } from "wasi:keyvalue/store@0.2.0-draft2";
 import { fromJson, toJson } from "./json.ts";
+import { copyOptions, inheritedField } from "./options.ts";
 
 /**
  * Makes the module's default export of a function, which may be `async`. When it returns, all that
@@ -50,12 +51,12 @@ export class Retry extends Error {
   constructor(reason: string, options: { after?: number } = {}) {
     super(reason);
     refuseMap(options);
-    if (Object.hasOwn(Object(reason), "after") && !(Object(reason) instanceof Error)) {
+    if ("after" in Object(reason) && !(Object(reason) instanceof Error)) {
       reason = "{ after } was taken as the reason, not a delay; use new Retry(reason, { after })";
       this.message = reason;
     }
     const named = typeof options === "object" ? options : { after: options };
-    this.payload = { tag: "retry", val: { ...named, reason } };
+    this.payload = { tag: "retry", val: { ...copyOptions(named, ["after"]), reason } };
   }
 }
 
@@ -153,8 +154,9 @@ export class Message {
     refuseMap(options);
     const { replyTo, correlationId, id } = this.plain.metadata();
     if (replyTo === null) throw new Reject("the message has no reply-to queue");
-    const { correlationId: chosen = correlationId ?? id } = options ?? {};
-    return put(replyTo, value, { ...options, correlationId: chosen });
+    const all = copyOptions(options, PUT_OPTIONS);
+    if (all.correlationId === undefined) all.correlationId = correlationId ?? id;
+    return put(replyTo, value, all);
   }
 }
 
@@ -196,13 +198,33 @@ export interface PutOptions {
   idempotencyKey?: string | null;
 }
 
+const PUT_OPTIONS = Object.keys({
+  correlationId: true,
+  replyTo: true,
+  group: true,
+  groupSequence: true,
+  priority: true,
+  persistent: true,
+  contentType: true,
+  properties: true,
+  delay: true,
+  expiry: true,
+  idempotencyKey: true,
+} satisfies Record<keyof PutOptions, true>) as (keyof PutOptions)[];
+
+function toPairs(properties: NonNullable<PutOptions["properties"]>): [string, string][] {
+  if (Symbol.iterator in properties) return [...properties];
+  const name = inheritedField(properties);
+  if (name === undefined) return Object.entries(properties);
+  throw new TypeError(`properties.${name} is inherited or a class getter; pass a plain object`);
+}
+
 /** Converts a body and its options to the types of the low-level interface. */
 function encode(value: unknown, options: PutOptions): [plain.Content, plain.PutOptions] {
   if (typeof options !== "object") throw new TypeError("the options of a put must be an object");
   refuseMap(options);
-  const pairs = options.properties ?? [];
-  const properties = Symbol.iterator in pairs ? [...pairs] : Object.entries(pairs);
-  const all = { ...options, properties };
+  const given = copyOptions(options, PUT_OPTIONS);
+  const all = Object.assign(given, { properties: toPairs(given.properties ?? []) });
   if (typeof value === "string") return [{ tag: "text", val: value }, all];
   if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) {
     return [{ tag: "bytes", val: value as Uint8Array }, all];
@@ -284,13 +306,14 @@ export function get(queue?: string, options: GetOptions = {}): Message | undefin
   if (typeof options !== "object") throw new TypeError("the options of a get must be an object");
   refuseMap(options);
   if ("queue" in options) throw new TypeError("pass the queue as the first argument of get");
+  const all = copyOptions(options, ["wait", "id", "correlationId"]);
   for (const name of ["id", "correlationId"] as const) {
     // Ignoring the filter would consume an unrelated message.
-    if (name in options && (options[name] ?? null) === null) {
-      throw new TypeError(`${name} must be a string, not ${options[name]}`);
+    if (name in options && (all[name] ?? null) === null) {
+      throw new TypeError(`${name} must be a string, not ${all[name]}`);
     }
   }
-  const got = ask(() => queues.get({ ...options, queue }));
+  const got = ask(() => queues.get({ ...all, queue }));
   return got.tag === "message" ? new Message(got.val) : undefined;
 }
 

@@ -9,6 +9,7 @@
 // Every line keeps its number, so the source map stays valid.
 //
 // The same pass replaces `==` and `!=`, which the engine evaluates wrongly for some long strings.
+// It also converts the operand of an object spread, because the engine ignores a string there.
 
 import { parse, tokTypes, tokenizer } from "acorn";
 
@@ -170,6 +171,11 @@ class Rewriter {
         return this.#call(node, parent, scope);
       case "ChainExpression":
         return this.#call(node, parent, scope);
+      case "SpreadElement":
+        if (parent.type !== "ObjectExpression") break;
+        this.#edit(node.start + "...".length, "Object(");
+        this.#children(node, parent, scope);
+        return void this.#edit(node.end, ")");
       case "BinaryExpression":
       case "AssignmentExpression":
         if (mayCompareStrings(node)) return this.#equality(node, parent, scope);

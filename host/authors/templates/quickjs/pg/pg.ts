@@ -117,6 +117,17 @@ function refuseCallback(method: string, callback: unknown): void {
   }
 }
 
+const SETUP_OPTIONS = [
+  "binary",
+  "options",
+  "onConnect",
+  "verify",
+  "query_timeout",
+  "statement_timeout",
+  "lock_timeout",
+  "idle_in_transaction_session_timeout",
+];
+
 function checked(config: ClientConfig): ClientConfig {
   const address = ["connectionString", "host", "port", "user", "password"];
   if (typeof config !== "object" || address.some((name) => Reflect.get(config, name))) {
@@ -126,8 +137,9 @@ function checked(config: ClientConfig): ClientConfig {
     );
   }
   // Ignoring a schema, a role or a timeout would change what statements do.
-  for (const [name, value] of Object.entries(config)) {
-    if (value && /^(binary|options|onConnect|verify|\w+_timeout)$/.test(name)) {
+  const timeouts = Object.keys(config).filter((name) => /^\w+_timeout$/.test(name));
+  for (const name of [...SETUP_OPTIONS, ...timeouts]) {
+    if (Reflect.get(config, name)) {
       throw unsupportedSetup(`connection options such as "${name}"`);
     }
   }
@@ -171,7 +183,8 @@ abstract class Queryable {
     }
     const option = ["binary", "query_timeout"].find((name) => Reflect.get(given, name));
     if (option) throw new TypeError(`the query option "${option}" is not supported; remove it`);
-    const config = { ...given, text: given.text, types: given.types ?? this.options.types };
+    const { text, rowMode } = given;
+    const config = { text, rowMode, types: given.types ?? this.options.types };
     const list = values ?? given.values ?? [];
     if (!Array.isArray(list)) {
       throw new TypeError("the parameters must be an array; write query(text, [value])");

@@ -1,6 +1,7 @@
 // `crypto.subtle`. The mathematics comes from the noble libraries. This file checks that a key may
 // be used as asked, and turns the libraries' errors into those of the Web Crypto standard.
 
+import { copyOptions } from "../../options.ts";
 import { crypto } from "../../random.ts";
 import { copy } from "../bytes.ts";
 import { expose } from "../expose.ts";
@@ -14,12 +15,29 @@ import { SYMMETRIC } from "./symmetric.ts";
 
 const ALGORITHMS = { ...SYMMETRIC, ...RSA, ...ELLIPTIC };
 
+const PARAMETERS = Object.keys({
+  name: true,
+  hash: true,
+  length: true,
+  namedCurve: true,
+  modulusLength: true,
+  publicExponent: true,
+  saltLength: true,
+  tagLength: true,
+  iterations: true,
+  iv: true,
+  additionalData: true,
+  label: true,
+  salt: true,
+  info: true,
+} satisfies Record<keyof Parameters, true>) as (keyof Parameters)[];
+
 type Named = string | Parameters;
 
 function normalize(named: Named): [Algorithm, Parameters] {
   const parameters = typeof named === "string" ? { name: named } : named;
   const [name, implementation] = lookUp(ALGORITHMS, parameters.name);
-  return [implementation, { ...parameters, name }];
+  return [implementation, { ...copyOptions(parameters, PARAMETERS), name }];
 }
 
 /** Runs `work`, and gives a plain error of a library the name that the standard prescribes. */

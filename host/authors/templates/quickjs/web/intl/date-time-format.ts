@@ -33,6 +33,8 @@ const VALUES: Record<string, unknown[]> = {
   timeStyle: STYLES,
 };
 
+export const OPTIONS = [...Object.keys(VALUES), "hour12", "timeZone"] as (keyof Options)[];
+
 export const DATE: Options = { year: "numeric", month: "numeric", day: "numeric" };
 export const TIME: Options = { hour: "numeric", minute: "2-digit", second: "2-digit" };
 

@@ -1,7 +1,8 @@
 // The global Intl, which has time zones but only one locale. Anything else throws, because the
 // fallbacks of libraries would otherwise silently produce English text.
 
-import { DATE, DateTimeFormat, TIME, hasDate, hasTime } from "./date-time-format.ts";
+import { copyOptions } from "../../options.ts";
+import { DATE, DateTimeFormat, OPTIONS, TIME, hasDate, hasTime } from "./date-time-format.ts";
 import { type Options, requireEnglish, unsupported } from "./english.ts";
 import { formatNumber } from "./numbers.ts";
 
@@ -54,7 +55,8 @@ Object.assign(globalThis, {
 const formatter = (isComplete: (options: Options) => boolean, defaults: Options) =>
   function (this: Date, locales?: unknown, options: Options = {}): string {
     if (Number.isNaN(this.getTime())) return "Invalid Date";
-    const complete = isComplete(options) ? options : { ...options, ...defaults };
+    const given = copyOptions(options, OPTIONS);
+    const complete = isComplete(given) ? given : { ...given, ...defaults };
     return new Intl.DateTimeFormat(locales as string, complete).format(this);
   };
 
