@@ -152,6 +152,9 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     kit.fails("unread", "a b", "read its contents first");
     kit.fails("uncalled", "", "JSON cannot hold a function");
     kit.fails("data-view", "", "JSON cannot hold a DataView");
+    kit.fails("inherited-put", "", "priority must be a whole number");
+    kit.fails("inherited-get", "", "correlationId must be a string");
+    kit.fails("inherited-properties", "", "properties.region is inherited");
     kit.fails("map-options", "", "not a Map");
     kit.fails("reject-object", "overdrawn", "overdrawn");
     kit.fails("private-fields", "", "without public fields");
@@ -182,6 +185,9 @@ fn the_python_kit_does_a_handlers_usual_work() {
     kit.puts("ambiguous", "2024-10-27T02:30", "True True");
     kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
     kit.fails("unset-filter", "", "correlation_id must be str");
+    kit.fails("colliding-keys", "", "both become \"7\" in JSON");
+    kit.fails("unannotated", "", "add a type annotation to amount");
+    kit.puts("lossless-json", "", r#"{"content":{"7":{},"8":{"7":1}}}"#);
     kit.fails("awaited-future", "kit.otu", "did you mean \"kit.out\"?");
     kit.fails("unread-future", "kit.otu", "did you mean \"kit.out\"?");
     kit.fails("retry-without-reason", "", "taken as the reason");
