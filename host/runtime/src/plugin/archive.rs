@@ -92,6 +92,10 @@ pub(crate) struct Record {
     /// alongside the new version during a gradual rollout.
     #[serde(default)]
     pub(crate) pin: Option<Pin>,
+    /// The name of the component file that the plugin last had, if it differs from the newest
+    /// version's, as during a rollout. It distinguishes a deleted file from one yet to arrive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_file: Option<String>,
     /// Whether the plugin's component file was deleted. Cleared when a version next loads.
     ///
     /// While this is set, a new file counts as a fresh installation. The entries in `versions` are
@@ -445,6 +449,7 @@ mod tests {
         let record = Record {
             versions: vec![version],
             pin: Some(pin),
+            last_file: Some("orders-2.wasm".to_owned()),
             removed: true,
             uninstalled: true,
             outputs: BTreeMap::from([(queue("orders"), queue("out"))]),

@@ -123,7 +123,7 @@ pub(super) struct PluginEntry {
     /// same warning again.
     last_denial: Option<Refusal>,
     /// Whether the host may run an archived version if the plugin's file is invalid at start-up.
-    /// Cleared once the plugin is ready or its file is found to be missing.
+    /// Cleared once the plugin is ready or its file is found to be deleted.
     pub(super) may_restore: bool,
     /// An operator's override of the manifest's `rollout.share` (the percentage of messages that go
     /// to a new version), if there is one.
@@ -265,7 +265,30 @@ impl PluginEntry {
             }
             _ => {}
         }
+        self.remember_file();
         self.published = Some(update);
+    }
+
+    /// Records the name of the plugin's component file, if that file exists.
+    fn remember_file(&mut self) {
+        let (Some(wanted), Some(newest)) = (&self.wanted, self.record.versions.first()) else {
+            return;
+        };
+        if wanted.component != Component::Absent {
+            self.record.last_file = (wanted.file != newest.file).then(|| wanted.file.clone());
+        }
+    }
+
+    /// Returns whether an earlier version should serve until the absent component of `wanted`
+    /// arrives. That is the case if the manifest names a new file, but not if the file was deleted.
+    pub(super) fn awaits_file(&self, wanted: &Candidate) -> bool {
+        let newest = self.record.versions.first().map(|version| &version.file);
+        let last = self.record.last_file.as_ref().or(newest);
+        // A blank manifest has lost the file's name, and must give up the plugin's queues.
+        let text = wanted.manifest_text.as_deref();
+        (self.good.is_some() || self.may_restore)
+            && last.is_some_and(|last| *last != wanted.file)
+            && text.is_some_and(|text| !text.trim().is_empty())
     }
 
     /// Records that the host has fallen back to an archived version because the plugin's file is

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use oncue_core::code::Code;
 use oncue_core::names::{PluginName, QueueName};
 use oncue_manager::contract::plugin::{NEXT_UNGUARDED, UNGUARDED};
 
@@ -50,6 +51,16 @@ pub(super) enum CheckStatus {
     Failed(Refusal, Option<CheckJob>),
 }
 
+/// Returns the error for a manifest that names a component file that does not exist yet.
+fn not_arrived(wanted: &Candidate) -> Refusal {
+    let (manifest, file) = (&wanted.source_name, &wanted.file);
+    let text = format!(
+        "\"{manifest}\" needs the component \"{file}\", which is not in the plugins directory; \
+         copy the file there, or correct the manifest's \"component\" attribute"
+    );
+    Refusal::new(Code::PluginRefused, text)
+}
+
 impl PluginEntry {
     /// Works out the next steps for this plugin: the status to report to the queue manager, and the
     /// versions to load and test.
@@ -81,6 +92,10 @@ impl PluginEntry {
             return self.refused(plugin, reason, Some(definitions), true, &conflict);
         }
         let Some(key) = self.key(plugin) else {
+            if self.awaits_file(&wanted) {
+                let reason = not_arrived(&wanted);
+                return self.refused(plugin, reason, Some(definitions), false, &conflict);
+            }
             let update = self.update(plugin, ServingState::Missing, Some(definitions.clone()));
             return self.unless_refused(plugin, update, definitions, &conflict);
         };

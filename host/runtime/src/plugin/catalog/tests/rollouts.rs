@@ -110,6 +110,38 @@ fn a_bad_file_or_the_current_one_ends_a_rollout() {
 }
 
 #[test]
+fn a_manifest_that_names_a_new_file_keeps_the_current_version_until_the_file_arrives() {
+    let [first, second, third] =
+        [1, 2, 3].map(|number| format!("{SHARED}component = 'p-{number}.wasm'\n"));
+    for is_restarted in [false, true] {
+        let change = |mut host: Host, files: &[(&str, &str)]| {
+            if is_restarted {
+                host = Host::after_restart(host.records);
+            }
+            host.files(files);
+            host.work(&[]);
+            host
+        };
+        let mut host = change(Host::new(), &[("p.toml", &first), ("p-1.wasm", "one")]);
+        for (manifest, file, next) in [(&second, "p-2.wasm", "two"), (&third, "p-3.wasm", "three")]
+        {
+            host = change(host, &[("p.toml", manifest)]);
+            host.check("p", "quarantined one");
+            assert!(host.reason("p").contains(file));
+            host = change(host, &[("p.toml", manifest), (file, next)]);
+            host.check("p", "ready one");
+            let digest = Digest::of(next.as_bytes());
+            assert_eq!(host.next().expect("a rollout").digest, digest.as_str());
+        }
+        // Deleting the component stops the plugin, and naming another file does not revive it.
+        host = change(host, &[("p.toml", &third), ("p-3.wasm", "-")]);
+        host.check("p", "missing");
+        host = change(host, &[("p.toml", SHARED)]);
+        host.check("p", "missing");
+    }
+}
+
+#[test]
 fn a_change_of_the_manifest_promotes_nothing() {
     let mut host = Host::rolling_out();
     host.files(&[("p.toml", "[process]\nbatch = 2\n")]);
