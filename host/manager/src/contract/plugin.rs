@@ -149,9 +149,13 @@ pub struct PluginRouting {
     pub bindings: Vec<Binding>,
     /// Whether to keep the plugin's existing bindings.
     ///
-    /// This is `true` if the plugin's manifest file is missing. The file may have been lost or not
-    /// yet copied, so its absence must not remove bindings.
+    /// This is `true` if the plugin's manifest is missing or blank. The file may have been lost or
+    /// not yet copied, so its absence must not remove bindings.
     pub keeps_bindings: bool,
+    /// Whether these definitions stand in for a manifest that is missing, blank or deleted.
+    ///
+    /// If so, the manager refuses them if they would remove a binding or reset a queue attribute.
+    pub manifest_is_lost: bool,
 }
 
 impl PluginRouting {

@@ -17,7 +17,7 @@ use super::declared::conflicts::{adoption_fault, attribute_faults};
 use super::declared::warnings::{handler_warnings, retry_order_warning};
 use super::definitions::processes::stage_process_removal;
 use super::exchanges::{check_subscriptions, with_manifest_routing};
-use super::lost_settings::lost_settings;
+use super::lost_settings::{lost_settings, refuse_lost_manifest};
 use super::main_loop::Manager;
 use super::overridden_tables;
 use super::overridden_trigger::warn_of_overridden_triggers;
@@ -152,6 +152,7 @@ impl Manager {
         }
         let mut queues = left_out(catalog, process, definitions);
         queues.extend(claimed);
+        refuse_lost_manifest(&self.cx, &update.name, definitions, &queues)?;
         refuse_backout_cycles(catalog, &queues)?;
         let mut warnings = lost_settings(catalog, &processes, &queues);
         warnings.extend(overridden_tables::of_all(&processes, &queues));

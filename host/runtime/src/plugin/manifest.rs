@@ -49,6 +49,7 @@ impl Definitions {
             queues: vec![(QueueName::from(plugin), QueuePatch::default())],
             routing: PluginRouting {
                 keeps_bindings: true,
+                manifest_is_lost: true,
                 ..PluginRouting::default()
             },
             header_warnings: Vec::new(),
@@ -117,6 +118,13 @@ pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
             };
         }
     };
+    // A failed copy leaves a blank file, so it must not count as a decision to drop every setting.
+    if text.trim().is_empty() {
+        return Manifest {
+            component: None,
+            definitions: Ok(Definitions::without_manifest(plugin)),
+        };
+    }
     let (table, errors) = DeTable::parse_recoverable(&text);
     let root = DeValue::Table(table.into_inner());
     let places = Positions {

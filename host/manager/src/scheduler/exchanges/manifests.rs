@@ -61,6 +61,21 @@ pub(crate) fn with_manifest_routing(
     stage_edits(cx, staged, plan, Some(plugin.clone()))
 }
 
+/// Returns one of the plugin's bindings that applying `routing` would remove, if there is any.
+pub(crate) fn dropped_binding(
+    cx: &Context,
+    plugin: &PluginName,
+    routing: &PluginRouting,
+) -> Option<Binding> {
+    if routing.keeps_bindings {
+        return None;
+    }
+    let table = cx.shared.exchanges.read();
+    let own = bindings_of(&table, &Creator::Manifest(plugin.clone()));
+    let dropped = own.into_iter().find(|it| !routing.bindings.contains(it));
+    dropped.cloned()
+}
+
 /// Adds to `plan` the bindings listed in plugin manifests whose source exchange is being defined by
 /// `plan`.
 ///

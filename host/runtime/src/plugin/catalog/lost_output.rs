@@ -7,9 +7,13 @@
 //! The same accident can remove the plugin altogether, or load its component under another name.
 //! Each plugin's record therefore keeps its output queue until another version or plugin has served
 //! its queues. If a host has no record of a plugin, it takes the output queue from the store.
+//!
+//! The manager protects queue attributes and bindings from the same accident, because it has the
+//! stored definitions. This module only tells it whether the manifest is lost.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 
 use oncue_core::code::Code;
 use oncue_core::definition::Style;
@@ -147,6 +151,25 @@ impl Catalog {
 }
 
 impl PluginEntry {
+    /// Returns whether the manifest of `wanted` is missing or blank. A deleted manifest file also
+    /// counts as lost, even if the component embeds a manifest.
+    fn has_lost_manifest(&self, wanted: &Candidate) -> bool {
+        let last = self.record.versions.first();
+        let had_file = last.is_some_and(|last| last.manifest.is_some());
+        lacks_manifest(wanted) || (had_file && wanted.manifest_text.is_none())
+    }
+
+    /// Records in `definitions` whether the plugin's manifest is lost, and returns them.
+    pub(super) fn mark_if_lost(&self, mut definitions: Arc<Definitions>) -> Arc<Definitions> {
+        // The plugin's files decide, because a rollback to a version without a manifest is
+        // deliberate.
+        let is_lost = (self.wanted.as_ref()).is_some_and(|it| self.has_lost_manifest(it));
+        if definitions.routing.manifest_is_lost != is_lost {
+            Arc::make_mut(&mut definitions).routing.manifest_is_lost = is_lost;
+        }
+        definitions
+    }
+
     /// Returns an error if the new version `wanted` has lost its output queue because its manifest
     /// is missing or blank. Running that version would discard the handler's output.
     ///
@@ -183,11 +206,8 @@ impl PluginEntry {
     /// Returns the previous version's output queue if the new version, `wanted`, has lost its
     /// manifest. Otherwise returns `None`.
     fn previous_output(&self, plugin: &PluginName, wanted: &Candidate) -> Option<QueueName> {
-        // A blank manifest counts as lost. So does a deleted manifest file, even if the component
-        // embeds a manifest.
         let last = self.record.versions.first()?;
-        let file_is_gone = wanted.manifest_text.is_none() && last.manifest.is_some();
-        if !file_is_gone && !lacks_manifest(wanted) {
+        if !self.has_lost_manifest(wanted) {
             return None;
         }
         if let Some(good) = &self.good {

@@ -87,7 +87,7 @@ impl PluginEntry {
             return self.refused(plugin, reason, definitions.cloned(), clash, &conflict);
         }
         // A candidate without a fault has definitions.
-        let definitions = wanted.definitions.clone().unwrap_or_default();
+        let definitions = self.mark_if_lost(wanted.definitions.clone().unwrap_or_default());
         if let Some(reason) = conflict(&wanted.queues()) {
             return self.refused(plugin, reason, Some(definitions), true, &conflict);
         }
@@ -258,7 +258,7 @@ impl PluginEntry {
                     process,
                     ..Definitions::default()
                 };
-                (None, Some(Arc::new(alone)), Vec::new())
+                (None, Some(self.mark_if_lost(Arc::new(alone))), Vec::new())
             }
             None => (None, definitions, Vec::new()),
         };
