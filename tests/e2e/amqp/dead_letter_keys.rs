@@ -3,7 +3,7 @@
 use super::client::{Client, Kind};
 use super::frames::{Field, Properties};
 use super::start;
-use crate::auth::token;
+use crate::auth::{ask, token};
 use crate::host::Dirs;
 
 #[test]
@@ -52,4 +52,44 @@ fn choosing_the_keys_of_dead_letters_needs_publish_on_their_exchange() {
     assert_eq!(shop.drain("jobs-fixed"), ["fixed"]);
     trusted.publish("", "jobs", &with("CC", "jobs.refund"), "trusted");
     assert_eq!(trusted.drain("jobs"), ["trusted"]);
+}
+
+#[test]
+fn a_manager_suffix_or_a_backout_queue_avoids_no_check() {
+    let dirs = Dirs::new();
+    let admin = token(&dirs, &["ops", "--role", "admin"]);
+    let grants = "team --role application --put a.* --put a.*@* --browse a.* --define a.* \
+                  --publish amq.fanout";
+    let team = token(&dirs, &Vec::from_iter(grants.split(' ')));
+    let (host, address) = start(&dirs, &[]);
+    let admin = &mut Client::login(&address, "", &admin).unwrap();
+    let keyed = [("x-dead-letter-exchange", Field::from("amq.topic"))];
+    let short = [("x-max-length", Field::Int(1))];
+    for (queue, arguments) in [("a.src", &[][..]), ("a.jobs", &keyed), ("a.full", &short)] {
+        admin.declare_with(queue, Kind::Durable, arguments).unwrap();
+    }
+    admin.bind("a.src", "amq.fanout", "").unwrap();
+    admin.put("a.full", "first");
+    admin.publish("amq.fanout", "payout", &Properties::default(), "forged");
+    admin.declare("a.src", Kind::Passive).unwrap();
+
+    let page = ask(&host, &team, "GET", "/v1/queues/a.src/messages").json();
+    let id = page["messages"][0]["id"].as_str().unwrap();
+    let resend = format!("/v1/queues/a.src/messages/{id}/resend");
+    let bearer = format!("Bearer {team}");
+    let send = |method: &str, path: &str, body: &str| {
+        let json = ("content-type", "application/json");
+        let headers = [("authorization", bearer.as_str()), json];
+        let response = host.request(method, path, &headers, body.as_bytes());
+        response.unwrap().json()["code"].clone()
+    };
+    for (to, code) in [("a.jobs", "not-permitted"), ("a.full", "queue-full")] {
+        for suffix in ["", "@oncue"] {
+            let edit = format!(r#"{{"to": "{to}{suffix}"}}"#);
+            assert_eq!(send("POST", &resend, &edit), code, "{to}{suffix}");
+        }
+    }
+    assert_eq!(admin.drain("a.full"), ["first"]);
+    let backout = r#"{"backout-queue": "a.jobs"}"#;
+    assert_eq!(send("PUT", "/v1/queues/a.new", backout), "not-permitted");
 }

@@ -117,7 +117,7 @@ fn check_not_in_doubt(original: &Message, to: &QueueName) -> Result<(), ApiError
     let is_in_doubt = original.dead_letter.as_deref().is_some_and(|record| {
         matches!(record.reason, DeadLetterReason::InDoubt)
             && (record.task.is_some() || record.process.is_some())
-            && record.queue == *to
+            && record.queue.local() == *to
     });
     if !is_in_doubt {
         return Ok(());
@@ -164,14 +164,16 @@ impl Messages<'_> {
         let to = edit
             .to
             .unwrap_or_else(|| resend_target(queue, original).clone());
-        check_not_in_doubt(original, &to)?;
+        // `QUEUE@MANAGER` can name a local queue, which must get the same checks.
+        let local = self.shared.localized(&to);
+        check_not_in_doubt(original, &local)?;
         let id = original.header.id;
         let fix = "A copy has a new id, so the transaction could run again. Redrive the message if \
                    it is a dead letter, and otherwise leave it on its queue";
         self.shared.check_accepted(id, "resent", fix)?;
         self.shared.check_outcome_known(id)?;
-        self.check_expiry(&to, edit.options.expiry)?;
-        if edit.options.expiry.is_none() && self.relies_on_own_expiry(&to) {
+        self.check_expiry(&local, edit.options.expiry)?;
+        if edit.options.expiry.is_none() && self.relies_on_own_expiry(&local) {
             let header = &original.header;
             let expires = self
                 .shared
@@ -200,7 +202,7 @@ impl Messages<'_> {
     /// Returns whether `queue` appears to be a delay queue that relies on per-message expiry. Such
     /// a queue has a dead-letter exchange, but no default expiry and no handler.
     fn relies_on_own_expiry(self, queue: &QueueName) -> bool {
-        let state = self.shared.queue_state(&self.shared.localized(queue));
+        let state = self.shared.queue_state(queue);
         state.is_some_and(|state| {
             let attributes = state.attributes.load();
             state.has_dead_letter_exchange()
@@ -348,7 +350,7 @@ impl Messages<'_> {
     /// Fails if putting `copy` would make a full `drop-head` queue discard its oldest message.
     fn check_resend_room(self, copy: &PutRequest) -> Result<(), ApiError> {
         // A put whose idempotency key is already stored is allowed, because it adds no message.
-        let (queue, size) = (&copy.queue, copy.body.len() as u64);
+        let (queue, size) = (&self.shared.localized(&copy.queue), copy.body.len() as u64);
         let Some(state) = self.shared.queue_state(queue) else {
             return Ok(());
         };

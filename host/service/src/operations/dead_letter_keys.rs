@@ -30,6 +30,21 @@ impl Session {
         Err(ApiError::new(Code::NotPermitted, text))
     }
 
+    /// Checks that the caller may make `queue` a backout queue. Failed messages keep their routing
+    /// keys, so this has the same effect as a binding.
+    pub(super) fn check_keys_of_backout(&self, queue: &QueueName) -> Result<()> {
+        let Some(right) = self.missing_right_to_choose_keys(queue) else {
+            return Ok(());
+        };
+        let text = format!(
+            "token \"{token}\" lacks the right {right}. Making \"{queue}\" a backout queue needs \
+             that right, because the queue dead-letters each message with the routing key that its \
+             publisher chose. Use another queue, or ask an administrator to make the change",
+            token = self.identity().name
+        );
+        Err(ApiError::new(Code::NotPermitted, text))
+    }
+
     /// Checks that the caller may store a message with the routing keys of `sent` on `queue`. The
     /// queue's own name is always allowed.
     ///
@@ -86,7 +101,7 @@ impl Session {
     }
 
     /// Removes the `@MANAGER` suffix from `queue` if it names this queue manager.
-    fn without_own_manager(&self, queue: &QueueName) -> QueueName {
+    pub(super) fn without_own_manager(&self, queue: &QueueName) -> QueueName {
         match queue.manager() {
             Some(it) if it.as_str() == self.handle().manager_name() => queue.local(),
             _ => queue.clone(),

@@ -434,6 +434,9 @@ impl Definitions<'_> {
                 ApiError::new(error.code, text)
             })?;
         }
+        if may_fill && !identity.role.gives(Right::Operate) {
+            self.check_keys_of_backout(backout)?;
+        }
         if self.could_read_along(queue, backout) {
             self.require_read_to_divert(queue)?;
         }

@@ -370,7 +370,8 @@ impl Messages<'_> {
     ) -> Result<()> {
         // If the message is dead-lettered later, the broker routes it by these keys without any
         // permission check. The client must therefore be allowed to send to those destinations now.
-        let declaration = self.handle().declared().declaration(to);
+        let local = self.without_own_manager(to);
+        let declaration = self.handle().declared().declaration(&local);
         let next = declaration
             .as_ref()
             .and_then(Declaration::exchange_for_own_keys);
