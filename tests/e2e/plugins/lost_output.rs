@@ -1,7 +1,8 @@
 //! A lost manifest does not replace stored definitions, even on a host without version histories.
 
-use super::version;
+use super::{plugin_view, serves, version};
 use crate::host::{Dirs, Host};
+use crate::wait::until;
 use crate::work::sample;
 
 #[test]
@@ -66,4 +67,84 @@ fn a_lost_manifest_does_not_drop_queue_attributes_or_bindings() {
     home.write("p.wasm", packed);
     home.remove("p.toml");
     is_refused(&home.start(), "the binding from");
+}
+
+/// Returns a version of the `echo` sample with `manifest` embedded in it.
+fn packed(number: u8, manifest: &str) -> Vec<u8> {
+    let section = [&[14][..], b"oncue:manifest", manifest.as_bytes()].concat();
+    let length = u8::try_from(section.len()).expect("a short manifest");
+    [&version(number)[..], &[0, length], &section].concat()
+}
+
+#[test]
+fn a_lost_manifest_changes_nothing_that_it_defined() {
+    const EMBEDDED: &str = "[queue.p]\nmax-tasks = 2\n[exchange.x]\ntype = 'topic'\n";
+    let component = packed(1, EMBEDDED);
+    for (manifest, loss) in [
+        ("[process]\nrollout.share = 10\n", "its rollout.share"),
+        ("[process]\ncomponent = 'p-2.wasm'\n", "its component"),
+        ("[queue.p]\nmax-tasks = 3\n", "its max-tasks"),
+        ("[queue.other]\n", "its process"),
+        (
+            "[exchange.x]\ntype = 'topic'\ninternal = true\n",
+            "redefined",
+        ),
+    ] {
+        let home = Dirs::new();
+        home.write("p.toml", manifest);
+        home.write("p.wasm", &component);
+        home.write("p-2.wasm", version(2));
+        let host = home.start();
+        let serving = host.wait_for_plugin("p", "ready")["digest"].clone();
+        let is_refused = |host: &Host| {
+            let plugin = host.wait_for_plugin("p", "quarantined");
+            let reason = plugin["reason"].as_str().expect("a reason");
+            assert!(reason.contains(loss), "{reason}");
+            plugin
+        };
+        home.remove("p.toml");
+        assert_eq!(is_refused(&host)["digest"], serving);
+        host.stop();
+        // A backup contains the definitions, but not the version history.
+        std::fs::remove_dir_all(home.data().join("plugins-kept")).expect("removed");
+        is_refused(&home.start());
+    }
+}
+
+#[test]
+fn a_reinstall_without_the_manifest_file_does_not_change_the_remaining_queue() {
+    let home = Dirs::new();
+    let component = packed(1, "[queue.p]\n");
+    home.write("p.toml", "[queue.p]\nidempotency-window = '9h'\n");
+    home.write("p.wasm", &component);
+    let host = home.start();
+    host.wait_for_plugin("p", "ready");
+    home.remove("p.wasm");
+    home.remove("p.toml");
+    until("the removal", || plugin_view(&host, "p").is_null());
+    home.write("p.wasm", &component);
+    host.wait_for_plugin("p", "quarantined");
+    assert_eq!(host.queue("p")["attributes"]["idempotency-window"], "9h");
+}
+
+#[test]
+fn a_packed_plugin_changes_its_settings_in_an_upgrade_or_a_reinstall() {
+    let home = Dirs::new();
+    let deploy = |host: &Host, number: u8| {
+        let manifest =
+            format!("[process.grants]\nput = ['echo.out']\n[queue.p]\nmax-tasks = {number}\n");
+        let component = packed(number, &manifest);
+        home.write("p.wasm", &component);
+        serves(host, "p", &component);
+        assert_eq!(host.queue("p")["attributes"]["max-tasks"], number);
+    };
+    let host = home.start();
+    host.define_plain("echo.out");
+    deploy(&host, 2);
+    host.stop();
+    let host = home.start();
+    deploy(&host, 3);
+    home.remove("p.wasm");
+    until("the removal", || plugin_view(&host, "p").is_null());
+    deploy(&host, 4);
 }

@@ -67,6 +67,12 @@ fn the_manifest_inside_serves_and_the_one_beside_wins() {
         &["warning", "\"p.toml\" overrides it"],
     );
 
+    // Deleting the file may be an accident, so a manifest must first give up its settings.
+    home.remove("p.toml");
+    host.wait_for_plugin("p", "quarantined");
+    handles(&host, "beside", &packed);
+    home.write("p.toml", "# No settings.\n");
+    serves_queue(&host, "p");
     home.remove("p.toml");
     serves_queue(&host, "inside");
     handles(&host, "inside", &packed);
@@ -77,6 +83,9 @@ fn the_manifest_inside_serves_and_the_one_beside_wins() {
 
     // One that could not be packed, in its place.
     home.write("p.wasm", version(2));
+    host.wait_for_plugin("p", "quarantined");
+    handles(&host, "inside", &packed);
+    home.write("p.toml", "# No settings.\n");
     assert!(!serves_queue(&host, "p").contains("manifest"));
 }
 

@@ -152,7 +152,7 @@ impl Manager {
         }
         let mut queues = left_out(catalog, process, definitions);
         queues.extend(claimed);
-        refuse_lost_manifest(&self.cx, &update.name, definitions, &queues)?;
+        refuse_lost_manifest(&self.cx, &update.name, definitions, &processes, &queues)?;
         refuse_backout_cycles(catalog, &queues)?;
         let mut warnings = lost_settings(catalog, &processes, &queues);
         warnings.extend(overridden_tables::of_all(&processes, &queues));

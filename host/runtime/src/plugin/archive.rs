@@ -109,6 +109,10 @@ pub(crate) struct Record {
     /// rollout continues with that version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) uninstalled: bool,
+    /// Whether the plugin may have had a manifest file when it was uninstalled. Its queues and
+    /// bindings outlive it, so a reinstall without that file must not change them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) had_manifest_file: bool,
     /// Maps each of the plugin's input queues to its output queue. Empty if the plugin has no
     /// output queue.
     ///
@@ -452,6 +456,7 @@ mod tests {
             last_file: Some("orders-2.wasm".to_owned()),
             removed: true,
             uninstalled: true,
+            had_manifest_file: true,
             outputs: BTreeMap::from([(queue("orders"), queue("out"))]),
         };
         kept.write_record(&name(), &record).expect("written");

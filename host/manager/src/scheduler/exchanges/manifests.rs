@@ -61,19 +61,30 @@ pub(crate) fn with_manifest_routing(
     stage_edits(cx, staged, plan, Some(plugin.clone()))
 }
 
-/// Returns one of the plugin's bindings that applying `routing` would remove, if there is any.
-pub(crate) fn dropped_binding(
+/// Describes one of the plugin's exchanges that applying `routing` would change, or one of its
+/// bindings that would be removed. Returns `None` if there is neither.
+pub(crate) fn routing_loss(
     cx: &Context,
     plugin: &PluginName,
     routing: &PluginRouting,
-) -> Option<Binding> {
+) -> Option<String> {
+    let table = cx.shared.exchanges.read();
+    let creator = Creator::Manifest(plugin.clone());
+    // An exchange that `routing` omits stays as it is.
+    for (name, new) in &routing.exchanges {
+        if let Some(old) = table.get(name).map(|it| &it.entry)
+            && old.creator == creator
+            && (old.definition != new.definition || old.subscribers != new.subscribers)
+        {
+            return Some(format!("exchange \"{name}\" would be redefined"));
+        }
+    }
     if routing.keeps_bindings {
         return None;
     }
-    let table = cx.shared.exchanges.read();
-    let own = bindings_of(&table, &Creator::Manifest(plugin.clone()));
-    let dropped = own.into_iter().find(|it| !routing.bindings.contains(it));
-    dropped.cloned()
+    let own = bindings_of(&table, &creator);
+    let dropped = own.into_iter().find(|it| !routing.bindings.contains(it))?;
+    Some(format!("the binding from {dropped} would be removed"))
 }
 
 /// Adds to `plan` the bindings listed in plugin manifests whose source exchange is being defined by

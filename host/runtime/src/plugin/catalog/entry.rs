@@ -121,7 +121,7 @@ pub(super) struct PluginEntry {
     pub(super) refusals: Vec<RefusedUpdate>,
     /// The manager's last reason for rejecting an update. It is kept so that retries do not log the
     /// same warning again.
-    last_denial: Option<Refusal>,
+    pub(super) last_denial: Option<Refusal>,
     /// Whether the host may run an archived version if the plugin's file is invalid at start-up.
     /// Cleared once the plugin is ready or its file is found to be deleted.
     pub(super) may_restore: bool,
@@ -130,6 +130,9 @@ pub(super) struct PluginEntry {
     pub(super) share: Option<u8>,
     /// Whether the store has definitions that this plugin's manifest would replace.
     pub(super) is_defined: bool,
+    /// Whether those definitions were in the store at start-up, and the plugin has not been removed
+    /// since.
+    pub(super) is_inherited: bool,
 }
 
 impl PluginEntry {
@@ -250,6 +253,7 @@ impl PluginEntry {
                 self.may_restore = false;
                 self.record.removed = false;
                 self.record.uninstalled = false;
+                self.record.had_manifest_file = false;
                 self.remember(version.component.clone());
             }
             ServingState::Quarantined {

@@ -8,8 +8,8 @@
 //! Each plugin's record therefore keeps its output queue until another version or plugin has served
 //! its queues. If a host has no record of a plugin, it takes the output queue from the store.
 //!
-//! The manager protects queue attributes and bindings from the same accident, because it has the
-//! stored definitions. This module only tells it whether the manifest is lost.
+//! The manager protects everything else that a manifest defines from the same accident, because it
+//! has the stored definitions. This module only tells it whether the manifest is lost.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -25,7 +25,7 @@ use super::super::manifest::Definitions;
 use super::super::refusal::Refusal;
 use super::candidate::{Candidate, attributes, queues};
 use super::entry::{PluginEntry, VersionCheck};
-use super::{Action, Catalog};
+use super::{Action, Catalog, ServingState};
 
 /// The output queues of all plugins, as a map from plugin name to input queue to output queue.
 pub(crate) type StoredOutputs = BTreeMap<PluginName, BTreeMap<QueueName, QueueName>>;
@@ -47,8 +47,8 @@ fn has_output(style: Style) -> bool {
 
 /// Returns whether the plugin has no manifest at all, or a manifest file with only white space.
 fn lacks_manifest(wanted: &Candidate) -> bool {
-    let text = wanted.manifest_text.as_deref();
-    wanted.manifest.is_none() || text.is_some_and(|text| text.trim().is_empty())
+    let is_blank = |text: &str| text.trim_start_matches('\u{feff}').trim().is_empty();
+    wanted.manifest.is_none() || wanted.manifest_text.as_deref().is_some_and(is_blank)
 }
 
 /// Returns whether a plugin's saved record has no versions and no rollback or rollout. The only
@@ -130,7 +130,7 @@ impl Catalog {
             if !supersede(record) {
                 return true;
             }
-            if record.outputs.is_empty() && has_no_history(record) {
+            if record.outputs.is_empty() && !record.had_manifest_file && has_no_history(record) {
                 actions.push(Action::Forget(name.clone()));
                 return false;
             }
@@ -154,9 +154,15 @@ impl PluginEntry {
     /// Returns whether the manifest of `wanted` is missing or blank. A deleted manifest file also
     /// counts as lost, even if the component embeds a manifest.
     fn has_lost_manifest(&self, wanted: &Candidate) -> bool {
+        lacks_manifest(wanted) || (self.had_manifest_file() && wanted.manifest_text.is_none())
+    }
+
+    /// Returns whether the plugin's stored definitions may have come from a manifest file.
+    pub(super) fn had_manifest_file(&self) -> bool {
+        // Without a history, as after a restore, their source is unknown.
+        let may_have = self.is_inherited || self.record.had_manifest_file;
         let last = self.record.versions.first();
-        let had_file = last.is_some_and(|last| last.manifest.is_some());
-        lacks_manifest(wanted) || (had_file && wanted.manifest_text.is_none())
+        last.map_or(may_have, |last| last.manifest.is_some())
     }
 
     /// Records in `definitions` whether the plugin's manifest is lost, and returns them.
@@ -168,6 +174,16 @@ impl PluginEntry {
             Arc::make_mut(&mut definitions).routing.manifest_is_lost = is_lost;
         }
         definitions
+    }
+
+    /// Returns the manager's reason if it has refused the plugin's files while the manifest is
+    /// lost. Promoting those files would replace the manifest in the version history.
+    pub(super) fn lost_manifest_refusal(&self) -> Option<Refusal> {
+        let ServingState::Quarantined { reason, .. } = &self.published.as_ref()?.state else {
+            return None;
+        };
+        let is_denied = self.last_denial.as_ref() == Some(reason);
+        (is_denied && self.has_lost_manifest(self.wanted.as_ref()?)).then(|| reason.clone())
     }
 
     /// Returns an error if the new version `wanted` has lost its output queue because its manifest

@@ -68,6 +68,8 @@ pub(crate) struct Catalog {
     /// The plugins that had definitions in the store at start-up, or have served since. A removed
     /// plugin stays in the set, because its queues stay in the store.
     defined: BTreeSet<PluginName>,
+    /// The plugins that had definitions in the store at start-up, and have not been removed since.
+    inherited: BTreeSet<PluginName>,
     /// The files with invalid plugin names for which a warning has been logged.
     misnamed: BTreeSet<String>,
 }
@@ -83,6 +85,7 @@ impl Catalog {
             records,
             stored_pins: BTreeMap::new(),
             defined: BTreeSet::new(),
+            inherited: BTreeSet::new(),
             misnamed: BTreeSet::new(),
         }
     }
@@ -165,6 +168,7 @@ impl Catalog {
         let mut actions = self.refresh();
         for (plugin, entry) in &mut self.entries {
             entry.is_defined = self.defined.contains(plugin);
+            entry.is_inherited = self.inherited.contains(plugin);
         }
         let names: Vec<PluginName> = self.entries.keys().cloned().collect();
         for plugin in &names {

@@ -13,12 +13,16 @@ impl Catalog {
     /// Removes a plugin whose files were deleted. Returns an action that saves the state needed for
     /// a later reinstall, if there is any.
     pub(super) fn uninstall(&mut self, plugin: &PluginName) -> Option<Action> {
+        self.inherited.remove(plugin);
         // The output queue's name is kept to detect a reinstall without the manifest, which would
         // discard the output. The version history is kept if a rollback or rollout was in effect,
         // so that it resumes if the same files return.
-        let mut record = self.entries.remove(plugin)?.record;
+        let entry = self.entries.remove(plugin)?;
+        let had_manifest_file = entry.had_manifest_file();
+        let mut record = entry.record;
+        record.had_manifest_file = had_manifest_file;
         if record.pin.is_none() {
-            if record.outputs.is_empty() {
+            if record.outputs.is_empty() && !had_manifest_file {
                 return None;
             }
             record.versions.clear();

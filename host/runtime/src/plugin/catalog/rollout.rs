@@ -123,6 +123,7 @@ impl Catalog {
         let fault = wanted.fault(plugin, &self.capacity);
         let fault = fault.or_else(|| self.conflict(plugin, &wanted.queues()));
         let fault = fault.or_else(|| entry.lost_output_of_file(plugin));
+        let fault = fault.or_else(|| entry.lost_manifest_refusal());
         if let Some(reason) = fault.or_else(unfit) {
             let prefix = format!("plugin \"{plugin}\" cannot be promoted: ");
             return Err((Code::PluginRefused, reason.prefixed(&prefix)));

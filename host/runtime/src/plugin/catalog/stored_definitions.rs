@@ -16,6 +16,7 @@ impl Catalog {
     ///
     /// Call this before passing any plugin file to the catalog.
     pub(crate) fn set_defined(&mut self, plugins: BTreeSet<PluginName>) {
+        self.inherited.clone_from(&plugins);
         self.defined = plugins;
     }
 }

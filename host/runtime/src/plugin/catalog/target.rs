@@ -308,7 +308,12 @@ impl PluginEntry {
                 component: component.clone(),
                 manifest: kept.manifest.clone(),
             };
-            match self.check_status(plugin, &key, &kept.file, definitions) {
+            // A version that never had a manifest is a valid fallback for files that have one.
+            let mut definitions = Arc::clone(definitions);
+            if definitions.routing.manifest_is_lost {
+                definitions = self.mark_if_lost(definitions);
+            }
+            match self.check_status(plugin, &key, &kept.file, &definitions) {
                 CheckStatus::Passed(good) => return Restored::Serves(good),
                 CheckStatus::Pending(job) => {
                     jobs.extend(job);
