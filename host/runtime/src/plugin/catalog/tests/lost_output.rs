@@ -85,7 +85,7 @@ fn a_removed_command_does_not_come_back_without_its_manifest() {
         deploy(&mut host, "# No output.\n", "command");
         host.check("p", "ready command");
         deploy(&mut host, "-", "-");
-        assert!(host.records.is_empty());
+        assert!(host.records[&name("p")].outputs.is_empty());
     }
 }
 
@@ -122,7 +122,7 @@ fn only_the_last_handler_of_a_queue_decides_whether_it_has_an_output() {
         deploy(&mut host, manifest, "command");
         host.check("p", "ready command");
     }
-    assert!(!host.records.contains_key(&name("prod")));
+    assert!(host.records[&name("prod")].outputs.is_empty());
 }
 
 #[test]
