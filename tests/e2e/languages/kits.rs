@@ -186,6 +186,11 @@ fn the_python_kit_does_a_handlers_usual_work() {
     kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
     kit.fails("unset-filter", "", "correlation_id must be str");
     kit.fails("colliding-keys", "", "both become \"7\" in JSON");
+    kit.fails("late-job", "abc", "other code signalled later");
+    kit.puts("early-job", "abc", "abc");
+    kit.fails("deadlock", "", "can never end");
+    kit.fails("undecorated", "", "add @dataclass to Undecorated");
+    kit.fails("list-dataclass", "", "inherits from a built-in type");
     kit.fails("unannotated", "", "add a type annotation to amount");
     kit.puts("lossless-json", "", r#"{"content":{"7":{},"8":{"7":1}}}"#);
     kit.fails("awaited-future", "kit.otu", "did you mean \"kit.out\"?");
@@ -361,6 +366,8 @@ fn go_loses_no_error(kit: &Kit) {
     ] {
         kit.fails(case, "abc", "its JSON form is {}");
     }
+    kit.fails("ambiguous-fields", "abc", "has 2 fields named");
+    kit.fails("embedded-time", "abc", "its JSON form lacks Name");
     let text = r#"{"Empty":{}}"#;
     let puts = json!([{"queue": "kit.out", "text": text, "content-type": "application/json"}]);
     assert_eq!(kit.wrong("omitted-error", "abc", puts), json!([]));

@@ -2,11 +2,14 @@
 
 import dataclasses
 import json
+import sys
 from collections import Counter
 from datetime import timedelta
 from typing import Any, NoReturn, TypeVar
 
 T = TypeVar("T")
+
+_SCALARS = {str, int, float, bool, type(None)}
 
 
 def required(value: T, kind: type, name: str) -> T:
@@ -47,25 +50,66 @@ def _data_attributes(value: Any) -> list[str]:
     return own or [name for name in unannotated if not callable(getattr(value, name, None))]
 
 
-def _check_dataclasses(value: Any) -> None:
-    """Refuses a value that is or contains a dataclass whose whole contents would be left out."""
-    if dataclasses.is_dataclass(type(value)):
-        fields = dataclasses.fields(value)
-        if not fields and (lost := _data_attributes(value)):
-            raise TypeError(
-                f"the dataclass {type(value).__name__} has no fields, so its JSON form is {{}}; "
-                f"add a type annotation to {', '.join(lost)}"
-            )
-        value = [getattr(value, field.name) for field in fields]
-    if isinstance(value, (dict, list, tuple)):
-        for item in value.values() if isinstance(value, dict) else value:
-            _check_dataclasses(item)
+def _annotations(kind: type) -> dict[str, Any]:
+    """Returns a class's own annotations, even if they use names that are not defined."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format, get_annotations
+
+        return get_annotations(kind, format=Format.FORWARDREF)
+    return dict(vars(kind).get("__annotations__", {}))
+
+
+def _check_decorated(value: Any) -> None:
+    """Refuses annotated attributes that are not fields because a subclass lacks `@dataclass`."""
+    for kind in type(value).__mro__:
+        if "__dataclass_fields__" not in vars(kind) and dataclasses.is_dataclass(kind):
+            lost = [
+                name
+                for name, annotation in _annotations(kind).items()
+                if name[0] != "_" and name not in value.__dataclass_fields__
+                if "ClassVar" not in str(annotation) and hasattr(value, name)
+            ]
+            if lost:
+                raise TypeError(
+                    f"{kind.__name__} inherits from a dataclass but is not one itself, so its "
+                    f"JSON form lacks {', '.join(lost)}; add @dataclass to {kind.__name__}"
+                )
+
+
+def _checked_values(value: Any) -> list[Any]:
+    """Returns the values of a dataclass's fields. Raises if JSON would leave out its data."""
+    kind, names = type(value).__name__, [field.name for field in dataclasses.fields(value)]
+    _check_decorated(value)
+    if not names and (lost := _data_attributes(value)):
+        raise TypeError(
+            f"the dataclass {kind} has no fields, so its JSON form is {{}}; "
+            f"add a type annotation to {', '.join(lost)}"
+        )
+    mirrors_fields = isinstance(value, dict) and value.keys() == set(names)
+    if names and isinstance(value, (dict, list, tuple, str, int, float)) and not mirrors_fields:
+        raise TypeError(
+            f"the dataclass {kind} inherits from a built-in type, and JSON cannot hold both its "
+            "contents and its fields; move the contents to a field"
+        )
+    return [getattr(value, name) for name in names]
+
+
+def _check_dataclasses(root: object) -> None:
+    """Refuses a value that is or contains a dataclass whose data would be left out."""
+    pending = [root]
+    while pending:
+        value = pending.pop()
+        if type(value) in _SCALARS:
+            continue
+        if type(value) not in (dict, list) and dataclasses.is_dataclass(type(value)):
+            pending += _checked_values(value)
+        elif isinstance(value, (dict, list, tuple)):
+            pending += value.values() if isinstance(value, dict) else value
 
 
 def _fields(value: Any) -> dict[str, Any]:
     if not dataclasses.is_dataclass(type(value)):
         raise TypeError(f"JSON cannot hold a {type(value).__name__}; convert it first")
-    _check_dataclasses(value)
     return dataclasses.asdict(value)
 
 
@@ -91,6 +135,8 @@ from_json = json.JSONDecoder(parse_constant=_no_constant).decode
 
 def to_json(value: object) -> str:
     text = _encode(value)
+    # The encoder has refused cycles, so this search ends.
+    _check_dataclasses(value)
     # The encoder converts keys to strings without looking for duplicates.
     _key_checker.raw_decode(text)
     return text

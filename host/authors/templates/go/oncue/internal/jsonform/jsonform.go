@@ -13,16 +13,105 @@ import (
 )
 
 // Marshal is [json.Marshal], but it refuses a value that is or contains a struct whose whole
-// contents would be left out.
+// contents would be left out, or that loses fields because of the structs that it embeds.
 func Marshal(value any) ([]byte, error) {
 	text, err := json.Marshal(value)
-	if bytes.Contains(text, []byte("{}")) {
+	if err == nil && value != nil &&
+		(bytes.Contains(text, []byte("{}")) || mayEmbed(reflect.TypeOf(value))) {
 		if lost := (visited{}).findLost(reflect.ValueOf(value)); lost != nil {
-			return nil, fmt.Errorf("a %v has no field that JSON includes, so its JSON form is {}; "+
-				"export its fields, or use its text", lost)
+			return nil, lost
 		}
 	}
 	return text, err
+}
+
+// mayEmbed reports whether a value of a type can contain a struct with an embedded field.
+func mayEmbed(kind reflect.Type, outer ...reflect.Type) bool {
+	if slices.Contains(outer, kind) {
+		// Searching the value is cheaper than searching types that refer to each other.
+		return true
+	}
+	switch kind.Kind() {
+	case reflect.Pointer, reflect.Map, reflect.Slice, reflect.Array:
+		return mayEmbed(kind.Elem(), append(outer, kind)...)
+	case reflect.Struct:
+		for index := range kind.NumField() {
+			field := kind.Field(index)
+			if field.Anonymous ||
+				field.IsExported() && mayEmbed(field.Type, append(outer, kind)...) {
+				return true
+			}
+		}
+	}
+	return kind.Kind() == reflect.Interface
+}
+
+// checkMarshaler refuses a struct that is encoded as one of its embedded fields alone, although
+// another field is set. Reflection cannot tell a promoted method from the struct's own method.
+func checkMarshaler(value reflect.Value) error {
+	if value = reflect.Indirect(value); value.Kind() != reflect.Struct {
+		return nil
+	}
+	var embedded, other []int
+	for index := range value.NumField() {
+		field, held := value.Type().Field(index), value.Field(index)
+		if field.IsExported() && field.Anonymous && isMarshaler(held) {
+			embedded = append(embedded, index)
+		} else if field.IsExported() && field.Tag.Get("json") != "-" && !held.IsZero() {
+			other = append(other, index)
+		}
+	}
+	if len(embedded) != 1 || len(other) == 0 || !value.CanInterface() ||
+		!bytes.Equal(encode(value), encode(value.Field(embedded[0]))) {
+		return nil
+	}
+	return fmt.Errorf("a %v is encoded as its embedded %s alone, so its JSON form lacks %s; "+
+		"give the embedded field a name", value.Type(),
+		value.Type().Field(embedded[0]).Name, value.Type().Field(other[0]).Name)
+}
+
+func encode(value reflect.Value) []byte {
+	if value.CanAddr() {
+		value = value.Addr()
+	}
+	text, _ := json.Marshal(value.Interface())
+	return text
+}
+
+// checkNames refuses a struct in which no field takes precedence among those with one JSON name.
+func checkNames(outer reflect.Type) error {
+	taken, expanded := map[string]bool{}, []reflect.Type{}
+	for level := []reflect.Type{outer}; len(level) > 0; {
+		var next []reflect.Type
+		all, tagged := map[string]int{}, map[string]int{}
+		expanded = append(expanded, level...)
+		for _, kind := range level {
+			for index := range kind.NumField() {
+				field := kind.Field(index)
+				tag, held := field.Tag.Get("json"), field.Type
+				if held.Kind() == reflect.Pointer {
+					held = held.Elem()
+				}
+				if name, _, _ := strings.Cut(tag, ","); isFlattened(field) {
+					if !slices.Contains(expanded, held) {
+						next = append(next, held)
+					}
+				} else if tag != "-" && field.IsExported() {
+					all[cmp.Or(name, field.Name)]++
+					tagged[name]++
+				}
+			}
+		}
+		for name, count := range all {
+			if count > 1 && tagged[name] != 1 && !taken[name] {
+				return fmt.Errorf("a %v has %d fields named %q, so its JSON form lacks them all; "+
+					"give them different json tags", outer, count, name)
+			}
+			taken[name] = true
+		}
+		level = next
+	}
+	return nil
 }
 
 // visited holds the pointers that have been followed, so that a cycle ends the search.
@@ -33,11 +122,13 @@ type pointer struct {
 	address uintptr
 }
 
-// findLost returns the type of a struct in value whose contents JSON leaves out, or nil.
-func (seen visited) findLost(value reflect.Value) reflect.Type {
-	if !value.IsValid() || implements[json.Marshaler](value) ||
-		implements[encoding.TextMarshaler](value) {
+// findLost returns an error for a struct in value whose contents JSON leaves out, or nil.
+func (seen visited) findLost(value reflect.Value) error {
+	if !value.IsValid() {
 		return nil
+	}
+	if isMarshaler(value) {
+		return checkMarshaler(value)
 	}
 	switch value.Kind() {
 	case reflect.Pointer:
@@ -48,17 +139,25 @@ func (seen visited) findLost(value reflect.Value) reflect.Type {
 	case reflect.Interface:
 		return seen.findLost(value.Elem())
 	case reflect.Map, reflect.Slice, reflect.Array:
+		// The kinds up to Complex128 are booleans and numbers.
+		if value.Type().Elem().Kind() <= reflect.Complex128 {
+			return nil
+		}
 		for _, element := range value.Seq2() {
 			if lost := seen.findLost(element); lost != nil {
 				return lost
 			}
 		}
 	case reflect.Struct:
+		if err := checkNames(value.Type()); err != nil {
+			return err
+		}
 		encoded, hasHiddenData := fieldsOf(value)
 		// A lock has state, but no data to lose.
 		isLock := value.Type().PkgPath() == "sync" && value.Type().Name() != "Map"
 		if len(encoded) == 0 && !isLock && (hasHiddenData || implements[error](value)) {
-			return value.Type()
+			return fmt.Errorf("a %v has no field that JSON includes, so its JSON form is {}; "+
+				"export its fields, or use its text", value.Type())
 		}
 		for _, field := range encoded {
 			if field.IsValid() && !field.IsZero() {
@@ -69,6 +168,10 @@ func (seen visited) findLost(value reflect.Value) reflect.Type {
 		}
 	}
 	return nil
+}
+
+func isMarshaler(value reflect.Value) bool {
+	return implements[json.Marshaler](value) || implements[encoding.TextMarshaler](value)
 }
 
 func implements[T any](value reflect.Value) bool {
