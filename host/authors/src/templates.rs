@@ -115,6 +115,7 @@ macro_rules! with_quickjs {
             text!("oncue/build/lowering.js", "quickjs/build/lowering.js"),
             text!("oncue/build/modules.js", "quickjs/build/modules.js"),
             text!("oncue/build/names.js", "quickjs/build/names.js"),
+            text!("oncue/build/ropes.js", "quickjs/build/ropes.js"),
             text!("oncue/build/sloppy.js", "quickjs/build/sloppy.js"),
             text!("oncue/build/syntax.js", "quickjs/build/syntax.js"),
             text!("oncue/build/unsupported.js", "quickjs/build/unsupported.js"),

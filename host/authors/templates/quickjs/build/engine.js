@@ -1,26 +1,47 @@
 // @ts-check
-// Corrects how the QuickJS engine compares a negative bigint with a negative number.
-//
-// The host corrects the engine when it loads a component, but top-level code runs during the build.
-// The instructions must match those in the host's `repair/quickjs/bigint.rs`. Otherwise the host
-// reports an unrecognised toolchain.
+// Patches the QuickJS engine before a component is built from it. ropes.js has more patches.
 
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import { ROPE_PATCHES } from "./ropes.js";
 
 /** @typedef {{ start: number, content: number, end: number }} Span */
 /** @typedef {{ bytes: Buffer, types: Span, functions: Span, code: Span }} Engine */
+
+/**
+ * A change to one function, which is identified by its type and by the instructions that the patch
+ * names. All types and instructions are hexadecimal.
+ * @typedef {object} Patch
+ * @property {string} signature The function's type.
+ * @property {string} [marker] Instructions that identify the function and stay unchanged.
+ * @property {{ before?: string, from: string, to: string, after?: string }[]} [edits]
+ * @property {string} [epilogue] Instructions to add at the end of the function.
+ */
 
 const hex = (/** @type {string} */ text) => Buffer.from(text.replaceAll(" ", ""), "hex");
 
 const HEADER = hex("0061736d 01000000");
 const SECTION = { custom: 0, type: 1, function: 3, code: 10, last: 13 };
-/** The function type `(i32, f64) -> i32`. */
-const SIGNATURE = hex("60 027f7c 017f");
-/** The instructions that order operands with different exponents, ending in `select`. */
-const FAULTY = hex("41ff07 6b 2202 47 0440 417f 4101 2000 2002 48 1b");
-/** `local.get 1; f64.const 0; f64.lt; i32.xor`, which reverses the order for a negative number. */
-const REVERSAL = hex("2001 440000000000000000 63 73");
+
+/**
+ * Corrects the comparison of a negative bigint with a negative number. It inserts `local.get 1;
+ * f64.const 0; f64.lt; i32.xor` before the `select` that orders operands with different exponents.
+ *
+ * The host corrects this when it loads a component, but top-level code runs during the build. The
+ * instructions must match those in the host's `repair/quickjs/bigint.rs`. Otherwise the host
+ * reports an unrecognised toolchain.
+ * @type {Patch}
+ */
+const BIGINT_PATCH = {
+  signature: "60 027f7c 017f",
+  edits: [
+    {
+      before: "41ff07 6b 2202 47 0440 417f 4101 2000 2002 48",
+      from: "1b",
+      to: "2001 440000000000000000 63 73 1b",
+    },
+  ],
+};
 
 /**
  * Reads the LEB128 integer at `start`. Returns its value and the offset that follows it.
@@ -107,42 +128,69 @@ function findEngine(addon) {
 }
 
 /**
- * Returns the corrected module, or `undefined` unless exactly one function has the fault.
- * @type {(engine: Engine) => Buffer | undefined}
+ * Returns the patched function, or `undefined` unless each edit matches exactly once.
+ * @type {(body: Buffer, patch: Patch) => Buffer | undefined}
  */
-function correct({ bytes, types, functions, code }) {
+function rewrite(body, { marker = "", edits = [], epilogue = "" }) {
+  if (!body.includes(hex(marker))) return undefined;
+  for (const { before = "", from, to, after = "" } of edits) {
+    const faulty = hex(before + from + after);
+    const at = body.indexOf(faulty);
+    if (at < 0 || at !== body.lastIndexOf(faulty)) return undefined;
+    const rest = body.subarray(at + faulty.length);
+    body = Buffer.concat([body.subarray(0, at), hex(before + to + after), rest]);
+  }
+  return Buffer.concat([body.subarray(0, -1), hex(epilogue), body.subarray(-1)]);
+}
+
+/**
+ * Returns the patched engine, or `undefined` unless exactly one function matches the patch.
+ * @type {(engine: Engine | undefined, patch: Patch) => Engine | undefined}
+ */
+function correct(engine, patch) {
+  if (!engine) return undefined;
+  const { bytes, types, functions, code } = engine;
   const signatures = items(bytes, types, (at) => span(bytes, span(bytes, at + 1).end).end);
   const declared = items(bytes, functions, (at) => integer(bytes, at)[1]);
-  const bodies = items(bytes, code, (at) => span(bytes, at).end).filter((body, index) => {
+  const matches = items(bytes, code, (at) => span(bytes, at).end).flatMap(([start], index) => {
     const signature = signatures[integer(bytes, declared[index]?.[0])[0]];
-    const isComparison = signature && bytes.subarray(...signature).equals(SIGNATURE);
-    return isComparison && bytes.subarray(...body).includes(FAULTY);
+    if (!signature || !bytes.subarray(...signature).equals(hex(patch.signature))) return [];
+    const body = span(bytes, start);
+    const content = rewrite(bytes.subarray(body.content, body.end), patch);
+    return content ? [{ body, content }] : [];
   });
-  if (bodies.length !== 1) return undefined;
+  if (matches.length !== 1) return undefined;
 
-  const body = span(bytes, bodies[0][0]);
-  const select = bytes.indexOf(FAULTY, body.content) + FAULTY.length - 1;
-  const parts = [bytes.subarray(body.content, select), REVERSAL, bytes.subarray(select, body.end)];
-  const patched = replace(bytes, body, Buffer.concat(parts));
+  const patched = replace(bytes, matches[0].body, matches[0].content);
   const growth = patched.length - bytes.length;
-  return replace(bytes, code, patched.subarray(code.content, code.end + growth));
+  return readModule(replace(bytes, code, patched.subarray(code.content, code.end + growth)));
 }
 
 /**
  * Returns the options that select the corrected engine of componentize-qjs, which the caller must
- * have imported. If the engine is not recognised, prints a warning and selects the original engine.
+ * have imported. Prints a warning for each correction that does not match the engine.
  * @type {() => { runtimeBytes: Buffer } | { sync: true }}
  */
 export function engineOptions() {
   const loaded = Object.keys(createRequire(import.meta.url).cache);
   const addons = loaded.filter((path) => /componentize-qjs[^/\\]*\.node$/.test(path));
   const engine = addons.length === 1 ? findEngine(readFileSync(addons[0])) : undefined;
-  const runtimeBytes = engine && correct(engine);
-  if (runtimeBytes) return { runtimeBytes };
-  console.warn(
-    "warning: this build of componentize-qjs is not recognised, so top-level code may compare " +
-      "a negative bigint with a negative number wrongly. Compare them inside the handler, or " +
-      "use componentize-qjs 0.5.0.",
-  );
-  return { sync: true };
+  const withBigints = correct(engine, BIGINT_PATCH);
+  if (!withBigints) {
+    console.warn(
+      "warning: this build of componentize-qjs is not recognised, so top-level code may compare " +
+        "a negative bigint with a negative number wrongly. Compare them inside the handler, or " +
+        "use componentize-qjs 0.5.0.",
+    );
+  }
+  // The patches depend on each other, so either all of them apply or none does.
+  const withRopes = ROPE_PATCHES.reduce(correct, withBigints ?? engine);
+  if (!withRopes) {
+    console.warn(
+      "warning: this build of componentize-qjs is not recognised, so Map and Set may miss keys " +
+        "that are long concatenated strings. Use componentize-qjs 0.5.0.",
+    );
+  }
+  const corrected = withRopes ?? withBigints;
+  return corrected ? { runtimeBytes: corrected.bytes } : { sync: true };
 }
