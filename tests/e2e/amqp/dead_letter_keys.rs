@@ -93,3 +93,30 @@ fn a_manager_suffix_or_a_backout_queue_avoids_no_check() {
     let backout = r#"{"backout-queue": "a.jobs"}"#;
     assert_eq!(send("PUT", "/v1/queues/a.new", backout), "not-permitted");
 }
+
+#[test]
+fn a_queue_at_another_manager_is_assumed_to_pass_messages_on() {
+    let dirs = Dirs::new();
+    let admin = token(&dirs, &["ops", "--role", "admin"]);
+    let grants = "team --role application --put delay@berlin --put mid --get mine --define orders \
+                  --subscribe amq.fanout";
+    let team = token(&dirs, &Vec::from_iter(grants.split_whitespace()));
+    let (host, _) = start(&dirs, &[]);
+    let send = |secret: &str, method: &str, path: &str, body: &str| {
+        let (bearer, json) = (format!("Bearer {secret}"), "application/json");
+        let headers = [("authorization", bearer.as_str()), ("content-type", json)];
+        let response = host.request(method, path, &headers, body.as_bytes());
+        response.unwrap()
+    };
+    let channel = r#"{"url": "https://127.0.0.1:1", "token-secret": "key"}"#;
+    send(&admin, "PUT", "/v1/channels/berlin", channel).expect(201);
+    send(&admin, "PUT", "/v1/queues/mid", r#"{"home": "berlin"}"#).expect(201);
+
+    let binding = r#"{"exchange": "amq.fanout", "queue": "delay@berlin"}"#;
+    let refusal = send(&team, "POST", "/v1/bindings", binding).expect(403);
+    assert!(refusal.json().to_string().contains("on all queues"));
+    send(&admin, "POST", "/v1/bindings", binding).expect(200);
+    let backout = r#"{"backout-queue": "mid"}"#;
+    send(&team, "PUT", "/v1/queues/orders", backout).expect(403);
+    send(&team, "PUT", "/v1/queues/orders", "{}").expect(201);
+}

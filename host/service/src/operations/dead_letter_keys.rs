@@ -2,6 +2,7 @@
 //!
 //! A queue without `x-dead-letter-routing-key` dead-letters each message with the message's own
 //! routing keys. No caller is known by then, so the rights are checked when the keys are chosen.
+//! The declaration of a queue at another queue manager is unknown, so the worst case is assumed.
 
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_core::amqp::Publication;
@@ -22,8 +23,8 @@ impl Session {
         };
         let text = format!(
             "token \"{token}\" lacks the right {right}. Binding queue \"{queue}\" needs that \
-             right, because the queue dead-letters each message with the routing key that its \
-             publisher chose. Use a new queue with x-dead-letter-routing-key, or ask an \
+             right, because the queue can dead-letter a message with the routing key that its \
+             publisher chose. Use a local queue with x-dead-letter-routing-key, or ask an \
              administrator to add the binding",
             token = self.identity().name
         );
@@ -33,12 +34,15 @@ impl Session {
     /// Checks that the caller may make `queue` a backout queue. Failed messages keep their routing
     /// keys, so this has the same effect as a binding.
     pub(super) fn check_keys_of_backout(&self, queue: &QueueName) -> Result<()> {
-        let Some(right) = self.missing_right_to_choose_keys(queue) else {
+        // Without an exchange, the caller cannot choose keys for a queue at another manager.
+        let may_publish = self.identity().may_on_some_exchange(ExchangeRight::Publish);
+        let right = self.missing_right_to_choose_keys(queue);
+        let Some(right) = right.filter(|_| may_publish || !self.is_elsewhere(queue)) else {
             return Ok(());
         };
         let text = format!(
             "token \"{token}\" lacks the right {right}. Making \"{queue}\" a backout queue needs \
-             that right, because the queue dead-letters each message with the routing key that its \
+             that right, because the queue can dead-letter a message with the routing key that its \
              publisher chose. Use another queue, or ask an administrator to make the change",
             token = self.identity().name
         );
@@ -46,7 +50,8 @@ impl Session {
     }
 
     /// Checks that the caller may store a message with the routing keys of `sent` on `queue`. The
-    /// queue's own name is always allowed.
+    /// queue's own name is always allowed. If `queue` is at another manager, so are the names of
+    /// other such queues on which the caller has `put`.
     ///
     /// This does not check a queue that dead-letters to the default exchange. There, the caller
     /// needs the `put` right on each queue that a key names.
@@ -58,24 +63,30 @@ impl Session {
     ) -> Result<()> {
         let local = self.without_own_manager(queue);
         let declaration = self.handle().declared().declaration(&local);
-        if declaration.is_some_and(|it| it.exchange_for_own_keys() == Some("")) {
+        let is_elsewhere = self.is_elsewhere(queue);
+        if !is_elsewhere && declaration.is_some_and(|it| it.exchange_for_own_keys() == Some("")) {
             return Ok(());
         }
         let Some(right) = self.missing_right_to_choose_keys(queue) else {
             return Ok(());
         };
-        let is_own_name = |key: &String| {
-            QueueName::from_amqp_address(key)
-                .is_some_and(|it| self.without_own_manager(&it) == local)
+        let is_allowed = |key: &String| {
+            QueueName::from_amqp_address(key).is_some_and(|it| {
+                self.without_own_manager(&it) == local
+                    || (is_elsewhere && it == local.local())
+                    || (is_elsewhere
+                        && self.is_elsewhere(&it)
+                        && self.require(Right::Put, &it).is_ok())
+            })
         };
-        if sent.all_routing_keys().iter().all(is_own_name) {
+        if sent.all_routing_keys().iter().all(is_allowed) {
             return Ok(());
         }
         // The error must not name the key, because it could come from the `BCC` header.
         let text = format!(
             "token \"{token}\" lacks the right {right}. The message needs that right, because its \
              routing key, CC or BCC header has a key other than the queue's name, and the queue \
-             would dead-letter the message with that key. Send a separate message to each queue, \
+             could dead-letter the message with that key. Send a separate message to each queue, \
              or ask an administrator to grant the right",
             token = self.identity().name
         );
@@ -89,6 +100,9 @@ impl Session {
         if self.require_everywhere(Right::Put).is_ok() {
             return None;
         }
+        if self.is_elsewhere(queue) {
+            return Some("\"put\" on all queues");
+        }
         let local = self.without_own_manager(queue);
         let declaration = self.handle().declared().declaration(&local)?;
         let exchange = declaration.exchange_for_own_keys()?;
@@ -98,6 +112,13 @@ impl Session {
         let may_publish = ExchangeName::new(exchange)
             .is_ok_and(|it| self.identity().may_on_exchange(ExchangeRight::Publish, &it));
         (!may_publish).then_some("\"publish\" on the destination queue's dead-letter exchange")
+    }
+
+    /// Returns whether another queue manager stores `queue`, and thus decides where its failed
+    /// messages go.
+    pub(super) fn is_elsewhere(&self, queue: &QueueName) -> bool {
+        let local = self.without_own_manager(queue);
+        local.is_remote() || self.handle().homes().elsewhere(&local).is_some()
     }
 
     /// Removes the `@MANAGER` suffix from `queue` if it names this queue manager.

@@ -141,11 +141,12 @@ impl Session {
     }
 
     /// Returns whether moving messages from `queue` to `to` could expose them to the client through
-    /// the dead-letter exchange of `to`.
+    /// the dead-letter exchange of `to`, or through its unknown definition at another manager.
     fn could_read_past(&self, queue: &QueueName, to: &QueueName) -> bool {
         let declaration = self.handle().declared().declaration(to);
-        declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
-            && self.could_read_elsewhere(queue)
+        let has_exchange =
+            declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some());
+        (has_exchange || self.is_elsewhere(to)) && self.could_read_elsewhere(queue)
     }
 
     /// Returns whether sending the dead letters of `queue` to the queue `to` could let the client

@@ -370,6 +370,9 @@ impl Messages<'_> {
     ) -> Result<()> {
         // If the message is dead-lettered later, the broker routes it by these keys without any
         // permission check. The client must therefore be allowed to send to those destinations now.
+        if self.is_elsewhere(to) && !self.identity().role.gives(Right::Operate) {
+            return self.check_keys_of_message(publication, to);
+        }
         let local = self.without_own_manager(to);
         let declaration = self.handle().declared().declaration(&local);
         let next = declaration
