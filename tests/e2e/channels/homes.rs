@@ -177,6 +177,8 @@ fn a_move_warns_of_an_output_queue_that_stays_behind() {
         site.says("queue alter orders process=billing", 0, "");
     }
     berlin.says("queue move orders --to paris", 0, "do not move: results");
+    paris.says("queue define refunds process=billing", 0, "");
+    paris.says("queue move orders --to berlin", 0, "move with it: refunds");
 }
 
 #[test]

@@ -138,6 +138,31 @@ pub(super) fn warn_of_local_outputs(context: &Context, queue: &str, to: &str) {
     warn(context, Ok(found), &problem, &fix);
 }
 
+/// Warns if the handler of the moving queue `queue` also serves queues that are not stored at `to`,
+/// because each queue manager has its own copy of the plugin's state.
+pub(super) fn warn_of_split_state(context: &Context, queue: &str, to: &str) {
+    let problem =
+        format!("the handler of \"{queue}\" also serves these queues, which do not move with it");
+    let fix = "each queue manager keeps separate key-value state for the plugin. If the queues \
+               share state, move them all";
+    let found = other_inputs(context, queue, to).unwrap_or_default();
+    warn(context, Ok(found), &problem, fix);
+}
+
+/// Returns the other queues that have the same process as `queue`, and whose home is not `to`.
+fn other_inputs(context: &Context, queue: &str, to: &str) -> Result<BTreeSet<String>, Failure> {
+    let page: QueuesPage = decode(&context.client.list("queues", &[], None)?)?;
+    let moving = page.queues.iter().find(|it| it.name == queue);
+    let process = moving.and_then(|it| it.attributes["process"].as_str());
+    let process = process.filter(|name| !name.is_empty());
+    let others = page.queues.iter().filter(|it| {
+        it.name != queue
+            && it.attributes["home"] != to
+            && process.is_some_and(|name| it.attributes["process"] == name)
+    });
+    Ok(others.map(|it| it.name.clone()).collect())
+}
+
 /// Returns the queues without a home that `queue` uses as its backout queue, or that its handler
 /// can reach through `output`, `grants.put` or a binding from an exchange in `grants.publish`.
 fn local_outputs(context: &Context, queue: &str) -> Result<BTreeSet<String>, Failure> {

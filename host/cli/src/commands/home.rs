@@ -67,6 +67,7 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
     let stays_here = view.is_here && view.home == to;
     if !args.force && !stays_here {
         super::dangling::warn_of_local_outputs(context, name, to);
+        super::dangling::warn_of_split_state(context, name, to);
     }
     if args.no_wait {
         return done(context, &json, &sentence(&view));
