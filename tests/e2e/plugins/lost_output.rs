@@ -86,9 +86,11 @@ fn a_lost_manifest_changes_nothing_that_it_defined() {
         ("[queue.p]\nmax-tasks = 3\n", "its max-tasks"),
         ("[queue.other]\n", "its process"),
         (
-            "[exchange.x]\ntype = 'topic'\ninternal = true\n",
+            "[queue.p]\nmax-tasks = 2\n[exchange.x]\ntype = 'topic'\ninternal = true\n",
             "redefined",
         ),
+        ("# No settings.\n", "would change its max-tasks"),
+        ("[queue.p]\nmax-tasks = 2\n", "would be created"),
     ] {
         let home = Dirs::new();
         home.write("p.toml", manifest);
@@ -147,4 +149,35 @@ fn a_packed_plugin_changes_its_settings_in_an_upgrade_or_a_reinstall() {
     home.remove("p.wasm");
     until("the removal", || plugin_view(&host, "p").is_null());
     deploy(&host, 4);
+}
+
+#[test]
+fn a_lost_manifest_does_not_add_an_embedded_binding() {
+    const EXCHANGE: &str = "[exchange.x]\ntype = 'topic'\n";
+    let home = Dirs::new();
+    let embedded = format!("{EXCHANGE}[[binding]]\nexchange = 'x'\nkey = '#'\n");
+    home.write("p.toml", EXCHANGE);
+    home.write("p.wasm", packed(1, &embedded));
+    let host = home.start();
+    host.wait_for_plugin("p", "ready");
+    home.remove("p.toml");
+    let reason = host.wait_for_plugin("p", "quarantined")["reason"].to_string();
+    assert!(reason.contains("would be added"), "{reason}");
+}
+
+#[test]
+fn a_named_component_does_not_take_the_queue_after_a_restore() {
+    let home = Dirs::new();
+    home.write("p.toml", "[process]\ncomponent = 'p-2.wasm'\n[queue.q]\n");
+    home.write("p-2.wasm", packed(1, "[queue.q]\n"));
+    let host = home.start();
+    host.wait_for_plugin("p", "ready");
+    host.stop();
+    // A backup contains the definitions, but not the version history.
+    std::fs::remove_dir_all(home.data().join("plugins-kept")).expect("removed");
+    home.remove("p.toml");
+    let host = home.start();
+    let reason = host.wait_for_plugin("p-2", "quarantined")["reason"].to_string();
+    assert!(reason.contains("p.toml"), "{reason}");
+    assert_eq!(host.queue("q")["attributes"]["process"], "p");
 }

@@ -67,14 +67,16 @@ fn the_manifest_inside_serves_and_the_one_beside_wins() {
         &["warning", "\"p.toml\" overrides it"],
     );
 
-    // Deleting the file may be an accident, so a manifest must first give up its settings.
+    // Deleting the file may be an accident, so it must first match the embedded manifest.
     home.remove("p.toml");
     host.wait_for_plugin("p", "quarantined");
     handles(&host, "beside", &packed);
-    home.write("p.toml", "# No settings.\n");
-    serves_queue(&host, "p");
-    home.remove("p.toml");
+    home.write("p.toml", INSIDE);
     serves_queue(&host, "inside");
+    home.remove("p.toml");
+    until("the embedded manifest to apply", || {
+        !serves_queue(&host, "inside").contains("overrides")
+    });
     handles(&host, "inside", &packed);
     assert_eq!(host.stop(), 0);
     let host = home.start();

@@ -154,8 +154,8 @@ pub struct PluginRouting {
     pub keeps_bindings: bool,
     /// Whether these definitions stand in for a manifest that is missing, blank or deleted.
     ///
-    /// If so, the manager refuses them if they would remove or change anything that the stored
-    /// manifest defines.
+    /// If so, the manager refuses them if they differ in any way from the stored manifest's
+    /// definitions.
     pub manifest_is_lost: bool,
 }
 

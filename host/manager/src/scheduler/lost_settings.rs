@@ -1,20 +1,20 @@
 //! Warns when a plugin's manifest stops setting an attribute, which then returns to its default.
 //!
 //! An edited manifest raises no alarm, because the change may be intended. A manifest that is
-//! missing, blank or deleted may be an accident, so it must not remove or change anything that the
-//! last manifest defined. The comparison uses the stored definitions, so it also works after a
+//! missing, blank or deleted may be an accident, so it must not change the last manifest's
+//! definitions in any way. The comparison uses the stored definitions, so it also works after a
 //! restore.
 
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    Layered, Origin, Patch, ProcessAttributes, ProcessDefinition, QueueAttributes, QueueDefinition,
-    Raw,
+    Change, Layered, Origin, Patch, ProcessAttributes, ProcessDefinition, QueueAttributes,
+    QueueDefinition, Raw,
 };
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 
 use super::catalog::Catalog;
 use super::context::Context;
-use super::exchanges::routing_loss;
+use super::exchanges::{routing_addition, routing_loss};
 use crate::contract::error::ApiError;
 use crate::contract::plugin::PluginDefinitions;
 
@@ -24,8 +24,8 @@ const UNREPORTED: [&str; 2] = ["description", "schedule"];
 /// The name and value of each attribute of a queue or process.
 type Entries = Vec<(&'static str, Raw)>;
 
-/// Fails if the plugin's manifest is lost, and applying `definitions` would remove or change
-/// anything that the stored manifest defines. `processes` and `queues` hold the definitions that
+/// Fails if the plugin's manifest is lost, and applying `definitions` would add to, change or
+/// remove the stored manifest's definitions. `processes` and `queues` hold the definitions that
 /// would be stored.
 pub(super) fn refuse_lost_manifest(
     cx: &Context,
@@ -37,53 +37,75 @@ pub(super) fn refuse_lost_manifest(
     if !definitions.routing.manifest_is_lost {
         return Ok(());
     }
+    // A new installation has no stored manifest to add to. It only must not change what an earlier
+    // manifest set on the queues that it takes over.
+    let is_installed = has_stored_manifest(&cx.catalog, &ProcessName::from(plugin));
     let of_processes = processes.iter().filter_map(|(name, new)| {
         let old = &cx.catalog.processes.get(name)?.definition;
-        let lost = replaced_attributes(old, new, ProcessAttributes::entries, &[])?;
-        Some(format!("process \"{name}\" would lose its {lost}"))
+        let change = attribute_change(old, new, ProcessAttributes::entries, is_installed)?;
+        Some(format!("process \"{name}\" would {change}"))
     });
     let of_queues = queues.iter().filter_map(|(name, new)| {
-        let old = &cx.catalog.queues.get(name)?.definition;
-        // A plugin may take over the queue of a removed plugin. It may also give up the queue of
-        // its own name, which it gets even if its manifest lists no queue.
-        let is_claimed = definitions.queues.iter().any(|(queue, _)| queue == name);
-        let may_rebind = is_claimed || name.as_str() == plugin.as_str();
-        let ignored: &[&str] = if may_rebind { &["process"] } else { &[] };
-        let lost = replaced_attributes(old, new, QueueAttributes::entries, ignored)?;
-        Some(format!("queue \"{name}\" would lose its {lost}"))
+        let Some(old) = cx.catalog.queues.get(name) else {
+            return is_installed.then(|| format!("queue \"{name}\" would be created"));
+        };
+        let change = attribute_change(&old.definition, new, QueueAttributes::entries, is_installed);
+        Some(format!("queue \"{name}\" would {}", change?))
     });
+    let routing = &definitions.routing;
     // The order of `queues` varies, and the reason must stay the same across retries.
-    let loss = of_processes.chain(of_queues).min();
-    let Some(loss) = loss.or_else(|| routing_loss(cx, plugin, &definitions.routing)) else {
+    let change = of_processes.chain(of_queues).min();
+    let change = change.or_else(|| routing_loss(cx, plugin, routing));
+    let addition = || routing_addition(cx, plugin, routing).filter(|_| is_installed);
+    let Some(change) = change.or_else(addition) else {
         return Ok(());
     };
     let message = format!(
-        "the manifest file of plugin \"{plugin}\" is missing or empty, so {loss}. Restore the \
-         manifest. To make this change on purpose, write \"{plugin}.toml\" with the settings to \
-         keep, or with only a comment line"
+        "the manifest file of plugin \"{plugin}\" is missing or empty, so {change}. Restore the \
+         manifest. To use an embedded manifest instead, first write \"{plugin}.toml\" with the \
+         same settings. If the component embeds no manifest, write that file with the settings to \
+         keep, or with only a comment line if the handler needs none"
     );
     Err(ApiError::new(Code::PluginRefused, message))
 }
 
-/// Lists the attributes that the manifest of `old` sets, and that the manifest of `new` would give
-/// another value. Returns `None` if there are none.
+/// Returns whether `process` is defined, and a manifest has assigned a queue to it.
+fn has_stored_manifest(catalog: &Catalog, process: &ProcessName) -> bool {
+    catalog.processes.get(process).is_some()
+        && catalog.queues.iter().any(|entry| {
+            let base = &entry.definition.base;
+            matches!(&base.process, Some(Change::Set(Some(bound))) if bound == process)
+        })
+}
+
+/// Describes how the manifest of `new` differs from that of `old`, such as "lose its deadline".
+/// Returns `None` if they have the same values.
 ///
-/// An operator's overrides are disregarded, because the manifest's values apply again after a
-/// reset.
-fn replaced_attributes<P: Patch>(
+/// Unless the plugin `is_installed`, it may add attributes and take over a queue. An operator's
+/// overrides are disregarded, because the manifest's values apply again after a reset.
+fn attribute_change<P: Patch>(
     old: &Layered<P>,
     new: &Layered<P>,
     entries: fn(&P::Attributes) -> Entries,
-    ignored: &[&str],
+    is_installed: bool,
 ) -> Option<String> {
     let values = |layer: &P| entries(&Layered::from_manifest(layer.clone()).resolve());
-    let mut replaced = Vec::new();
+    let (mut lost, mut added) = (Vec::new(), Vec::new());
     for ((name, was), (_, is)) in values(&old.base).into_iter().zip(values(&new.base)) {
-        if was != is && old.base.sets(name) && !ignored.contains(&name) {
-            replaced.push(name);
+        let is_takeover = !is_installed && name == "process" && new.base.sets(name);
+        if was == is || is_takeover {
+            continue;
+        }
+        if old.base.sets(name) {
+            lost.push(name);
+        } else if is_installed {
+            added.push(name);
         }
     }
-    (!replaced.is_empty()).then(|| replaced.join(", "))
+    if lost.is_empty() {
+        return (!added.is_empty()).then(|| format!("change its {}", added.join(", ")));
+    }
+    Some(format!("lose its {}", lost.join(", ")))
 }
 
 /// Returns a warning for each process and queue that loses settings when its current definition is

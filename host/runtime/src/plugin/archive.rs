@@ -121,6 +121,17 @@ pub(crate) struct Record {
     /// plugin takes over the input queue.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) outputs: BTreeMap<QueueName, QueueName>,
+    /// Maps each of the plugin's input queues to the component file that its manifest names. Empty
+    /// if that file has the plugin's own name.
+    ///
+    /// Without the manifest, that file would take over the queues as a new plugin with empty state.
+    /// An entry outlives the plugin in the same way as those of `outputs`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) named_files: BTreeMap<QueueName, String>,
+    /// The component that an uninstalled plugin last ran, if a manifest file with other settings
+    /// overrode its embedded manifest. Cleared when a version next loads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) overridden: Option<Digest>,
 }
 
 /// The on-disk archive of good plugin versions.
@@ -458,6 +469,8 @@ mod tests {
             uninstalled: true,
             had_manifest_file: true,
             outputs: BTreeMap::from([(queue("orders"), queue("out"))]),
+            named_files: BTreeMap::from([(queue("orders"), "orders-2.wasm".to_owned())]),
+            overridden: Some(Digest::of(b"one")),
         };
         kept.write_record(&name(), &record).expect("written");
         fs::write(folder.path().join("records/bad.json"), "{").expect("a file");

@@ -22,7 +22,9 @@ use tracing::{info, warn};
 use super::archive::{Pin, Source};
 use super::bounds::SLOW_FILE;
 use super::bridge;
-use super::catalog::{CheckError, CheckJob, Passed, ServingState, StoredOutputs, Update};
+use super::catalog::{
+    CheckError, CheckJob, Passed, ServingState, StoredFiles, StoredOutputs, Update,
+};
 use super::compile::Cancelled;
 use super::config::PluginDirectoryConfig;
 use super::reconciler::Reconciler;
@@ -110,7 +112,7 @@ impl Thread {
         let unload = Box::new(move |digest: &super::Digest| {
             components.remove(digest.as_str());
         });
-        let (defined, outputs) = stored_definitions(handle).await;
+        let (defined, outputs, files) = stored_definitions(handle).await;
         let mut reconciler = Reconciler::new(
             config.directory.clone(),
             config.data.join(super::archive::FOLDER),
@@ -124,6 +126,7 @@ impl Thread {
         .with_defined(defined)
         .with_shared(config.shared.clone());
         reconciler.adopt_outputs(outputs).await;
+        reconciler.adopt_files(files).await;
         let workers = self.idle;
         let mut schedule = Schedule::new(&config, inbox);
         let mut commands_open = true;
@@ -297,13 +300,13 @@ fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
     pins
 }
 
-/// Reads from the message store the plugin names that have definitions, and each plugin's output
-/// queue setting. Only output settings that came from a manifest are included.
+/// Reads from the message store the plugin names that have definitions, each plugin's output
+/// queue, and each queue's component file. Only output queues that a manifest set are included.
 ///
 /// Call this before sending any plugin update to the queue manager, because an update overwrites
 /// the stored setting.
-async fn stored_definitions(handle: &Handle) -> (BTreeSet<PluginName>, StoredOutputs) {
-    let mut defined = BTreeSet::new();
+async fn stored_definitions(handle: &Handle) -> (BTreeSet<PluginName>, StoredOutputs, StoredFiles) {
+    let (mut defined, mut files) = (BTreeSet::new(), StoredFiles::new());
     let (mut stored, mut after) = (StoredOutputs::new(), None);
     loop {
         // This fails only if the manager has stopped.
@@ -314,6 +317,10 @@ async fn stored_definitions(handle: &Handle) -> (BTreeSet<PluginName>, StoredOut
             let queues = process.queues.iter().map(|queue| queue.as_str());
             let names = queues.chain([process.name.as_str()]);
             defined.extend(names.filter_map(|name| PluginName::new(name).ok()));
+            if let Ok(plugin) = PluginName::new(process.name.as_str()) {
+                let owner = (plugin, process.attributes.component_for(&process.name));
+                files.extend(process.queues.iter().map(|it| (it.clone(), owner.clone())));
+            }
             if let Some(output) = &process.attributes.output
                 && process.origins.get("output") == Some(&Origin::Manifest)
                 && !process.queues.is_empty()
@@ -324,7 +331,7 @@ async fn stored_definitions(handle: &Handle) -> (BTreeSet<PluginName>, StoredOut
             }
         }
         let Some(last) = page.get(PROCESS_PAGE - 1) else {
-            return (defined, stored);
+            return (defined, stored, files);
         };
         after = Some(last.name.clone());
     }

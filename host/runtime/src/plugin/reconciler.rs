@@ -19,7 +19,7 @@ use super::archive::{Pin, Record, Source, VersionArchive};
 use super::bounds::{MAX_KEPT_BYTES, MAX_ROUNDS};
 use super::catalog::{
     Action, Capacity, Catalog, CheckError, CheckJob, FileState, ManifestFile, Passed, RollbackId,
-    StoredOutputs, Update,
+    StoredFiles, StoredOutputs, Update,
 };
 use super::digest::Digest;
 use super::refusal::Refusal;
@@ -133,6 +133,13 @@ impl<T: AsyncFnMut(Update) -> Result<(), Refusal>> Reconciler<T> {
         // These names let the host reject a plugin that has lost its manifest. Such a plugin would
         // have no output queue, so its output would be discarded.
         let actions = self.catalog.adopt_outputs(stored);
+        self.perform(actions).await;
+    }
+
+    /// Restores the names of the component files that manifests name from `stored`. Call this after
+    /// [`Self::adopt_outputs`].
+    pub(crate) async fn adopt_files(&mut self, stored: StoredFiles) {
+        let actions = self.catalog.adopt_files(stored);
         self.perform(actions).await;
     }
 

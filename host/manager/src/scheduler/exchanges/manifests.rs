@@ -87,6 +87,30 @@ pub(crate) fn routing_loss(
     Some(format!("the binding from {dropped} would be removed"))
 }
 
+/// Describes an exchange or binding that `routing` would add to those of the plugin's current
+/// manifest. Returns `None` if there is none.
+pub(crate) fn routing_addition(
+    cx: &Context,
+    plugin: &PluginName,
+    routing: &PluginRouting,
+) -> Option<String> {
+    let table = cx.shared.exchanges.read();
+    let current = cx.catalog.plugins.get(plugin).and_then(routing_of);
+    for (name, _) in &routing.exchanges {
+        let is_listed = current.is_some_and(|it| it.exchanges.iter().any(|(old, _)| old == name));
+        if !is_listed && table.get(name).is_none() {
+            return Some(format!("exchange \"{name}\" would be created"));
+        }
+    }
+    let mut missing = (routing.bindings.iter()).filter(|it| table.binding(it).is_none());
+    let added = missing.find(|binding| match current {
+        Some(current) => !current.bindings.contains(binding),
+        // A binding that waits for its exchange is not stored, so it may have been listed before.
+        None => (table.get(&binding.source)).is_some_and(|it| it.entry.admits(plugin)),
+    })?;
+    Some(format!("the binding from {added} would be added"))
+}
+
 /// Adds to `plan` the bindings listed in plugin manifests whose source exchange is being defined by
 /// `plan`.
 ///

@@ -243,6 +243,7 @@ impl PluginEntry {
                 let definitions = update.definitions.clone();
                 if let Some(definitions) = &definitions {
                     self.record.outputs = outputs(definitions, version.style);
+                    self.record.named_files = self.named_files(&update.plugin);
                 }
                 self.good = self.key(&update.plugin).map(|key| GoodVersion {
                     key,
@@ -254,6 +255,7 @@ impl PluginEntry {
                 self.record.removed = false;
                 self.record.uninstalled = false;
                 self.record.had_manifest_file = false;
+                self.record.overridden = None;
                 self.remember(version.component.clone());
             }
             ServingState::Quarantined {

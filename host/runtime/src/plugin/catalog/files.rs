@@ -85,11 +85,16 @@ impl Catalog {
                 }
                 let text = candidate.manifest_text.as_deref();
                 if text.is_some_and(|text| text.trim().is_empty()) {
+                    let hint = match candidate.embedded_text {
+                        Some(_) => "To use the embedded manifest, copy its settings into the file",
+                        None => {
+                            "If it is empty on purpose, add a comment line to silence this warning"
+                        }
+                    };
                     actions.push(Action::Warn(format!(
                         "manifest \"{plugin}.toml\" is empty, so the plugin gets no attributes or \
                          grants from it or from any embedded manifest. Restore the file's \
-                         contents. If it is empty on purpose, add a comment line to silence this \
-                         warning"
+                         contents. {hint}"
                     )));
                 }
                 entry.wanted = Some(candidate.clone());

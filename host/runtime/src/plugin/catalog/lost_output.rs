@@ -46,7 +46,7 @@ fn has_output(style: Style) -> bool {
 }
 
 /// Returns whether the plugin has no manifest at all, or a manifest file with only white space.
-fn lacks_manifest(wanted: &Candidate) -> bool {
+pub(super) fn lacks_manifest(wanted: &Candidate) -> bool {
     let is_blank = |text: &str| text.trim_start_matches('\u{feff}').trim().is_empty();
     wanted.manifest.is_none() || wanted.manifest_text.as_deref().is_some_and(is_blank)
 }
@@ -109,16 +109,17 @@ impl Catalog {
         })
     }
 
-    /// Forgets the output queues that other plugins used for the input queues of `plugin`, now that
-    /// `plugin` has taken those over. Returns the actions that save the changes.
+    /// Forgets the output queues and component files that other plugins used for the input queues
+    /// of `plugin`, now that `plugin` has taken those over. Returns the actions that save this.
     pub(super) fn supersede_outputs(&mut self, plugin: &PluginName) -> Vec<Action> {
         let Some(served) = self.entries.get(plugin).map(|entry| entry.bound.clone()) else {
             return Vec::new();
         };
         let supersede = |record: &mut Record| {
-            let before = record.outputs.len();
+            let before = record.outputs.len() + record.named_files.len();
             record.outputs.retain(|queue, _| !served.contains(queue));
-            record.outputs.len() < before
+            (record.named_files).retain(|queue, _| !served.contains(queue));
+            record.outputs.len() + record.named_files.len() < before
         };
         let mut actions = Vec::new();
         for (name, entry) in &mut self.entries {
@@ -130,7 +131,8 @@ impl Catalog {
             if !supersede(record) {
                 return true;
             }
-            if record.outputs.is_empty() && !record.had_manifest_file && has_no_history(record) {
+            let is_empty = record.outputs.is_empty() && record.named_files.is_empty();
+            if is_empty && !record.had_manifest_file && has_no_history(record) {
                 actions.push(Action::Forget(name.clone()));
                 return false;
             }
@@ -207,11 +209,14 @@ impl PluginEntry {
         let previous = self.previous_output(plugin, wanted);
         let own = previous.as_ref().map(|queue| LastOutput { plugin, queue });
         let lost = own.or(last_output)?;
+        let contents = match wanted.embedded_text {
+            Some(_) => "the embedded manifest's settings and no \"output\"",
+            None => "the settings to keep, or with only a comment line if the handler needs none",
+        };
         let text = format!(
             "the manifest of \"{file}\" is missing or empty, so output that previously went to \
              queue \"{output}\" would be discarded. Restore \"{owner}.toml\" or the embedded \
-             manifest. To discard the output on purpose, write \"{plugin}.toml\" with only a \
-             comment line",
+             manifest. To discard the output on purpose, write \"{plugin}.toml\" with {contents}",
             file = wanted.file,
             output = lost.queue,
             owner = lost.plugin

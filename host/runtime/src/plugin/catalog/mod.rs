@@ -18,6 +18,7 @@ mod candidate;
 mod claims;
 mod entry;
 mod files;
+mod lost_file;
 mod lost_output;
 mod retention;
 mod rollback;
@@ -44,6 +45,7 @@ pub(crate) use candidate::{
 pub(crate) use claims::both_claim;
 pub(crate) use entry::Passed;
 use entry::{PluginEntry, VersionCheck};
+pub(crate) use lost_file::StoredFiles;
 pub(crate) use lost_output::StoredOutputs;
 pub(crate) use rollout::Next;
 
@@ -191,7 +193,9 @@ impl Catalog {
                 actions.extend(entry.arriving(plugin).map(Box::new).map(Action::Publish));
                 continue;
             }
-            let conflict = |queues: &BTreeSet<QueueName>| self.conflict(plugin, queues);
+            let conflict = |queues: &BTreeSet<QueueName>| {
+                (self.conflict(plugin, queues)).or_else(|| self.named_file_conflict(plugin, queues))
+            };
             let last_output = self.last_output(plugin);
             let target = entry.target(plugin, &self.capacity, last_output, conflict);
             let Some(entry) = self.entries.get_mut(plugin) else {

@@ -19,10 +19,12 @@ impl Catalog {
         // so that it resumes if the same files return.
         let entry = self.entries.remove(plugin)?;
         let had_manifest_file = entry.had_manifest_file();
+        let overridden = entry.overridden_component(plugin);
         let mut record = entry.record;
+        record.overridden = overridden;
         record.had_manifest_file = had_manifest_file;
         if record.pin.is_none() {
-            if record.outputs.is_empty() && !had_manifest_file {
+            if record.outputs.is_empty() && record.named_files.is_empty() && !had_manifest_file {
                 return None;
             }
             record.versions.clear();

@@ -91,6 +91,9 @@ impl PluginEntry {
         if let Some(reason) = conflict(&wanted.queues()) {
             return self.refused(plugin, reason, Some(definitions), true, &conflict);
         }
+        if let Some(reason) = self.lost_override(plugin, &wanted) {
+            return self.refused(plugin, reason, None, false, &conflict);
+        }
         let Some(key) = self.key(plugin) else {
             if self.awaits_file(&wanted) {
                 let reason = not_arrived(&wanted);
@@ -126,8 +129,7 @@ impl PluginEntry {
                 Target { jobs, ..target }
             }
             CheckStatus::Failed(reason, job) => {
-                let definitions = Some(definitions);
-                let mut target = self.refused(plugin, reason, definitions, false, &conflict);
+                let mut target = self.refused(plugin, reason, Some(definitions), false, &conflict);
                 target.jobs.extend(job);
                 target
             }

@@ -101,7 +101,6 @@ fn a_named_component_does_not_take_the_queue_of_its_lost_manifest() {
         host.files(&[("prod.toml", lost), ("p.wasm", "command")]);
         host.work(&["command"]);
         host.check("p", "quarantined");
-        assert!(host.reason("p").contains("went to queue \"out\""));
         assert!(host.reason("p").contains("Restore \"prod.toml\""));
         host.files(&[("prod.toml", NAMED)]);
         host.work(&["command"]);
@@ -135,4 +134,47 @@ fn the_outputs_of_removed_plugins_are_bounded() {
         host.files(&[(manifest.as_str(), "-"), (component.as_str(), "-")]);
     }
     assert_eq!(host.records.len(), MAX_REMOVED_OUTPUTS);
+}
+
+#[test]
+fn a_named_component_does_not_take_the_queue_through_its_embedded_manifest() {
+    const PACKED: &str = "one|[queue.q]\n";
+    for restarts in [false, true] {
+        let mut host = Host::new();
+        let manifest = "[process]\ncomponent = 'p.wasm'\n[queue.q]\n";
+        host.files(&[("prod.toml", manifest), ("p.wasm", PACKED)]);
+        host.work(&[]);
+        if restarts {
+            host = Host::after_restart(host.records);
+        }
+        host.files(&[("prod.toml", "-"), ("p.wasm", PACKED)]);
+        host.work(&[]);
+        host.check("prod", "none");
+        host.check("p", "quarantined");
+        assert!(host.queues("p").is_empty());
+        for manifest in ["[queue.q]\n", "-"] {
+            deploy(&mut host, manifest, PACKED);
+            host.check("p", &format!("ready {PACKED}"));
+        }
+    }
+}
+
+#[test]
+fn a_reinstall_is_refused_only_if_the_same_component_loses_its_overrides() {
+    const ONE: &str = "one|[queue.q]\n";
+    const TWO: &str = "two|[queue.q]\n";
+    for (manifest, component, state) in [
+        ("[queue.other]\n", ONE, "quarantined".to_owned()),
+        ("[queue.other]\n", TWO, format!("ready {TWO}")),
+        ("# The same.\n[queue.q]\n", ONE, format!("ready {ONE}")),
+    ] {
+        let mut host = Host::new();
+        deploy(&mut host, manifest, ONE);
+        for _ in 0..2 {
+            deploy(&mut host, "-", "-");
+            host = Host::after_restart(host.records);
+            deploy(&mut host, "-", component);
+            host.check("p", &state);
+        }
+    }
 }
