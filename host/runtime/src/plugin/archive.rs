@@ -121,8 +121,8 @@ pub(crate) struct Record {
     /// plugin takes over the input queue.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) outputs: BTreeMap<QueueName, QueueName>,
-    /// Maps each of the plugin's input queues to the component file that its manifest names. Empty
-    /// if that file has the plugin's own name.
+    /// Maps each of the plugin's input queues to the component file that its manifest last
+    /// named. A file with the plugin's own name is not recorded.
     ///
     /// Without the manifest, that file would take over the queues as a new plugin with empty state.
     /// An entry outlives the plugin in the same way as those of `outputs`.

@@ -319,7 +319,14 @@ async fn stored_definitions(handle: &Handle) -> (BTreeSet<PluginName>, StoredOut
             defined.extend(names.filter_map(|name| PluginName::new(name).ok()));
             if let Ok(plugin) = PluginName::new(process.name.as_str()) {
                 let owner = (plugin, process.attributes.component_for(&process.name));
-                files.extend(process.queues.iter().map(|it| (it.clone(), owner.clone())));
+                for queue in &process.queues {
+                    // An operator may have bound a queue that another plugin's manifest lists.
+                    if let Ok(view) = handle.queues().get(queue.clone()).await
+                        && view.origins.get("process") == Some(&Origin::Manifest)
+                    {
+                        files.insert(queue.clone(), owner.clone());
+                    }
+                }
             }
             if let Some(output) = &process.attributes.output
                 && process.origins.get("output") == Some(&Origin::Manifest)

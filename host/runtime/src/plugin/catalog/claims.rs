@@ -27,7 +27,8 @@ impl Catalog {
     /// Returns an error if `plugin` cannot have one of `queues` because another plugin uses or
     /// requests that queue.
     ///
-    /// There is never a conflict over a queue that `plugin` already consumes from.
+    /// A queue stays with its owner in the store for as long as that plugin has files, even if they
+    /// are invalid or still being written.
     pub(super) fn conflict(
         &self,
         plugin: &PluginName,
@@ -40,9 +41,16 @@ impl Catalog {
             .map(|wanted| wanted.source_name.as_str())
             .unwrap_or_default();
         let others = || self.entries.iter().filter(|(name, _)| *name != plugin);
-        for queue in queues.difference(&own.bound) {
-            if let Some((name, other)) = others().find(|(_, other)| other.bound.contains(queue)) {
-                let holder = match &other.wanted {
+        let owns = |queue: &QueueName| self.owners.get(queue) == Some(plugin);
+        for queue in queues.iter().filter(|queue| !owns(queue)) {
+            let owner = (self.owners.get(queue))
+                .filter(|it| self.entries.contains_key(*it) || self.is_unsettled(it, None));
+            if owner.is_none() && own.bound.contains(queue) {
+                continue;
+            }
+            let bound = || others().find(|(_, other)| other.bound.contains(queue));
+            if let Some(name) = owner.or_else(|| bound().map(|(name, _)| name)) {
+                let holder = match self.entries.get(name).and_then(|it| it.wanted.as_ref()) {
                     Some(wanted) => wanted.source_name.clone(),
                     None => name.to_string(),
                 };
@@ -54,7 +62,12 @@ impl Catalog {
             }
             let rival = others().find_map(|(name, other)| {
                 let wanted = other.effective(name)?;
-                let claims = wanted.queues().contains(queue) && !other.lacks_pinned_manifest();
+                let requested = wanted.queues();
+                // A plugin that is refused in any case must not block this one.
+                let claims = requested.contains(queue)
+                    && !other.lacks_pinned_manifest()
+                    && !requested.iter().any(owns)
+                    && self.named_file_conflict(name, &requested).is_none();
                 claims.then(|| wanted.source_name.clone())
             });
             if let Some(rival) = rival {

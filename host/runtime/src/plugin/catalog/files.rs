@@ -124,7 +124,7 @@ impl Catalog {
         actions
     }
 
-    fn is_unsettled(&self, plugin: &PluginName, component: Option<&str>) -> bool {
+    pub(super) fn is_unsettled(&self, plugin: &PluginName, component: Option<&str>) -> bool {
         self.unsettled.contains(&format!("{plugin}.toml"))
             || self.unsettled.contains(&format!("{plugin}.wasm"))
             || component.is_some_and(|file| self.unsettled.contains(file))

@@ -4,7 +4,8 @@
 //! definition to compare with:
 //!
 //! - The manifest named a component file, which now counts as a plugin of its own. That plugin
-//!   would take over the queues with empty state.
+//!   would take over the queues with empty state. So would the files of earlier versions. A backup
+//!   does not list those, so every plugin without a manifest file is refused.
 //! - The same component is installed again, and its embedded manifest differs from the file.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,17 +30,19 @@ fn is_own_file(plugin: &PluginName, file: &str) -> bool {
 }
 
 impl Catalog {
-    /// Updates the records of named component files from `stored`, and returns the actions that
-    /// save them. The store takes precedence, because a record may be missing after a restore, or
-    /// out of date after a failover.
+    /// Updates the queues' owners and the records of named component files from `stored`, and
+    /// returns the actions that save the records. The store takes precedence, because a record may
+    /// be missing after a restore, or out of date after a failover.
     ///
     /// Call this after [`Self::adopt_outputs`], and before passing any plugin file to the catalog.
     pub(crate) fn adopt_files(&mut self, stored: StoredFiles) -> Vec<Action> {
         let before = self.records.clone();
-        for record in self.records.values_mut() {
-            (record.named_files).retain(|queue, _| !stored.contains_key(queue));
+        for (plugin, record) in &mut self.records {
+            (record.named_files)
+                .retain(|queue, _| stored.get(queue).is_none_or(|(owner, _)| owner == plugin));
         }
         for (queue, (plugin, file)) in stored {
+            self.owners.insert(queue.clone(), plugin.clone());
             if !is_own_file(&plugin, &file) {
                 let record = self.records.entry(plugin).or_default();
                 record.named_files.insert(queue, file);
@@ -52,8 +55,8 @@ impl Catalog {
             .collect()
     }
 
-    /// Returns an error if `plugin` has no manifest file, and its component last served one of
-    /// `queues` for another plugin.
+    /// Returns an error if `plugin` has no manifest file, and one of `queues` was last served by
+    /// another plugin whose manifest named a component file.
     pub(super) fn named_file_conflict(
         &self,
         plugin: &PluginName,
@@ -66,13 +69,13 @@ impl Catalog {
         let file = &wanted.file;
         let present = self.entries.iter().map(|(name, it)| (name, &it.record));
         let (owner, queue) = present.chain(&self.records).find_map(|(owner, record)| {
-            let is_named = |queue: &&QueueName| record.named_files.get(*queue) == Some(file);
+            let is_named = |queue: &&QueueName| record.named_files.contains_key(*queue);
             let queue = queues.iter().find(is_named)?;
             (owner != plugin).then_some((owner, queue))
         })?;
         let text = format!(
-            "\"{file}\" served queue \"{queue}\" as plugin \"{owner}\", and would now take it over \
-             as plugin \"{plugin}\", without the state and settings of \"{owner}\". Restore \
+            "\"{file}\" may be a version of plugin \"{owner}\", and would take over its queue \
+             \"{queue}\" as plugin \"{plugin}\", without its state and settings. Restore \
              \"{owner}.toml\", or delete \"{file}\". To start the new plugin on purpose, write \
              \"{plugin}.toml\" with all the settings that the handler needs"
         );
@@ -82,11 +85,14 @@ impl Catalog {
 
 impl PluginEntry {
     /// Returns a map from each of the plugin's queues to the component file that its manifest
-    /// names. The map is empty if that file has the plugin's own name.
+    /// names. If that file has the plugin's own name, the queues keep their earlier entries,
+    /// because the earlier files may still be in the directory.
     pub(super) fn named_files(&self, plugin: &PluginName) -> BTreeMap<QueueName, String> {
         let file = self.wanted.as_ref().map(|wanted| &wanted.file);
         let Some(file) = file.filter(|file| !is_own_file(plugin, file)) else {
-            return BTreeMap::new();
+            let mut earlier = self.record.named_files.clone();
+            earlier.retain(|queue, _| self.bound.contains(queue));
+            return earlier;
         };
         let served = self.bound.iter();
         served.map(|queue| (queue.clone(), file.clone())).collect()

@@ -72,6 +72,9 @@ pub(crate) struct Catalog {
     defined: BTreeSet<PluginName>,
     /// The plugins that had definitions in the store at start-up, and have not been removed since.
     inherited: BTreeSet<PluginName>,
+    /// The plugin whose manifest last claimed each queue in the store. It takes precedence over the
+    /// version histories, which may be missing after a restore or out of date after a failover.
+    owners: BTreeMap<QueueName, PluginName>,
     /// The files with invalid plugin names for which a warning has been logged.
     misnamed: BTreeSet<String>,
 }
@@ -88,6 +91,7 @@ impl Catalog {
             stored_pins: BTreeMap::new(),
             defined: BTreeSet::new(),
             inherited: BTreeSet::new(),
+            owners: BTreeMap::new(),
             misnamed: BTreeSet::new(),
         }
     }
@@ -141,7 +145,13 @@ impl Catalog {
                 let before = entry.record.clone();
                 let is_ready = matches!(update.state, ServingState::Ready(_)) && !update.is_interim;
                 actions.extend(entry.skipped_rollout(&update));
+                let redefines = update.definitions.is_some();
                 entry.accepted(update);
+                if redefines {
+                    self.owners.retain(|_, owner| *owner != plugin);
+                    let bound = entry.bound.iter();
+                    (self.owners).extend(bound.map(|queue| (queue.clone(), plugin.clone())));
+                }
                 actions.extend(entry.answer_waiting());
                 if entry.record != before {
                     actions.push(Action::Remember(plugin.clone(), entry.record.clone()));

@@ -115,3 +115,38 @@ fn the_managers_refusal_quarantines_until_it_is_withdrawn() {
     host.check("orders", "quarantined");
     assert!(host.queues("orders").is_empty());
 }
+
+#[test]
+fn a_queue_stays_with_its_stored_owner_and_never_passes_to_an_earlier_version() {
+    const MANIFEST: &str = "[process]\ncomponent = 'pay-2.wasm'\n[queue.q]\n";
+    const ONE: &str = "one|[queue.q]\n";
+    const TWO: &str = "two|[queue.q]\n";
+    // After a restore, only the store knows the queue's owner.
+    let mut host = Host::new();
+    let queue = QueueName::new("q").expect("a name");
+    let stored = StoredFiles::from([(queue, (name("pay"), "pay-2.wasm".to_owned()))]);
+    host.catalog.set_defined(BTreeSet::from([name("pay")]));
+    let actions = host.catalog.adopt_files(stored);
+    host.perform(actions);
+    host.files(&[
+        ("pay.toml", "oops"),
+        ("pay-1.wasm", ONE),
+        ("pay-2.wasm", TWO),
+        ("rival.toml", "[queue.q]\n"),
+        ("rival.wasm", "three"),
+    ]);
+    host.work(&[]);
+    for plugin in ["pay", "pay-1", "pay-2", "rival"] {
+        host.check(plugin, "quarantined");
+    }
+    host.files(&[("pay.toml", MANIFEST)]);
+    host.work(&[]);
+    host.check("pay", &format!("ready {TWO}"));
+    host.files(&[("rival.toml", "-"), ("rival.wasm", "-")]);
+    host.files(&[("pay.toml", "-"), ("pay-2.wasm", "-")]);
+    host.work(&[]);
+    host.check("pay-1", "quarantined");
+    host.files(&[("pay-1.toml", "[queue.q]\n")]);
+    host.work(&[]);
+    host.check("pay-1", &format!("ready {ONE}"));
+}
