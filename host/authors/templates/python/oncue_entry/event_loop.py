@@ -12,7 +12,7 @@ from types import CodeType, CoroutineType, FrameType
 from typing import Any, TypeVar
 
 from . import futures, imports, leftovers, unfinished
-from .libraries.for_threading import Workers
+from .libraries.for_threading import Call, Workers, join_all
 from .net import transport, waiting
 
 T = TypeVar("T")
@@ -226,7 +226,14 @@ class _Loop(asyncio.BaseEventLoop):
         future = executor.submit(func, *args) if executor else None
 
         def result() -> Any:
-            return future.result() if future else self._workers.run(lambda: func(*args))
+            # The executor's future hands the waits that timed out over to this call.
+            watched = Call(self)
+            try:
+                with watched:
+                    return future.result() if future else self._workers.run(lambda: func(*args))
+            finally:
+                if watched.targets and not self._has_concurrent_work():
+                    watched.join()
 
         async def call() -> Any:
             try:
@@ -241,6 +248,11 @@ class _Loop(asyncio.BaseEventLoop):
         # A coroutine that has not started cannot catch its cancellation.
         (started := call()).send(None)
         return self.create_task(started)
+
+    def _has_concurrent_work(self) -> bool:
+        """Returns whether a callback or task could run before the current task has ended."""
+        awaiters = leftovers.with_awaiters([asyncio.current_task(self)])
+        return bool(self.pending() or asyncio.all_tasks(self) - awaiters)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         # A custom handler can log the error, but cannot finish the work that failed.
@@ -265,6 +277,7 @@ class _Loop(asyncio.BaseEventLoop):
 
     def close(self) -> None:
         self.check()
+        join_all(self)
         super().close()
 
     def run_to_end(self) -> None:

@@ -2,51 +2,33 @@
 thread. The results are the same unless the functions wait for each other."""
 
 import sys
-from collections.abc import Callable, Iterable
-from concurrent.futures import Future, _base, thread
+from collections.abc import Callable
+from concurrent.futures import ALL_COMPLETED, Future, _base, thread
 from typing import Any
 
 from .. import archive, unfinished
-from .for_threading import Workers, record_timeouts, watch
+from .for_threading import Call, Workers, join_all, record_timeout
 
 # The exceptions that the handler has not retrieved from their futures, oldest first.
 _unread: dict[Future[Any], Exception] = {}
-# The waits that timed out in each function, until the handler waits for that function. A real
-# thread could still be in such a wait up to that point.
-_abandoned: dict[Future[Any], list[Callable[[], bool]]] = {}
-
-
-def _end_watches(futures: Iterable[Future[Any]]) -> bool:
-    """Returns whether other code has since satisfied a wait that these functions gave up."""
-    return any([was_woken() for it in list(futures) for was_woken in _abandoned.pop(it, ())])
-
-
-def _join(futures: Iterable[Future[Any]]) -> None:
-    if _end_watches(futures):
-        error = RuntimeError(
-            "a function in a ThreadPoolExecutor timed out waiting for a queue, event or lock "
-            "that other code signalled later, so its work may not be done; each function runs "
-            "when it is submitted, so fill the queue, set the event or release the lock first"
-        )
-        unfinished.errors.append(error)
 
 
 class _Future(Future[Any]):
     """Fails the unit of work if its exception is never retrieved, as an asyncio task does."""
 
-    executor: object
+    call: Call
 
     def done(self) -> bool:
-        _join([self])
+        self.call.is_polled = True
         return super().done()
 
     def result(self, timeout: float | None = None) -> Any:
-        _join([self])
+        self.call.join(timeout)
         _unread.pop(self, None)
         return super().result(timeout)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        _join([self])
+        self.call.join(timeout)
         # `wait` calls this method for FIRST_EXCEPTION, but does not pass the exception on.
         if sys._getframe(1).f_globals.get("__name__") != Future.__module__:
             _unread.pop(self, None)
@@ -60,14 +42,11 @@ class _Future(Future[Any]):
                 # The base class would only log it. The new key keeps it from being retrieved.
                 _unread[Future()] = error
 
-        # asyncio adds a callback in order to await the future.
-        if getattr(fn, "__module__", None) == "asyncio.futures":
-            _join([self])
         # The callback runs at once. If it reads the result, the handler still has not waited.
-        watches = _abandoned.pop(self, None)
+        was_polled, self.call.is_polled = self.call.is_polled, True
         super().add_done_callback(call)
-        if watches:
-            _abandoned[self] = watches
+        # After `asyncio.wrap_future`, other tasks run while one task awaits the future.
+        self.call.is_polled = was_polled or getattr(fn, "__module__", None) == "asyncio.futures"
 
     def cancel(self) -> bool:
         if (error := _unread.get(self)) is not None:
@@ -83,17 +62,22 @@ class _Future(Future[Any]):
 def _submit(executor: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     if executor._shutdown:
         raise RuntimeError("cannot schedule new futures after shutdown")
-    executor._simulated_workers.prepare()
+    if executor._max_workers == 1 and executor._simulated_workers.is_busy:
+        problem = RuntimeError(
+            "a function submitted another to its own ThreadPoolExecutor with max_workers=1, which "
+            "would run it at once instead of afterwards; submit both functions from the handler"
+        )
+        unfinished.fail(problem)
+        raise problem
     future = _Future()
-    with record_timeouts() as targets:
+    future.call = Call(executor)
+    with future.call:
+        executor._simulated_workers.prepare()
         try:
             future.set_result(executor._simulated_workers.run(lambda: function(*args, **kwargs)))
         except Exception as error:
             future.set_exception(error)
             _unread[future] = error
-    if targets:
-        future.executor = executor
-        _abandoned[future] = [watch(target) for target in targets]
     return future
 
 
@@ -103,26 +87,29 @@ def _check() -> None:
 
 
 def _install_joins(pool: Any) -> None:
-    """Makes `shutdown`, `wait` and `as_completed` count as waiting for the functions."""
+    """Makes `shutdown`, and `wait` for all futures, count as waiting for the functions."""
     acquirer: Any = _base._AcquireFutures
     original_shutdown, original_enter = pool.shutdown, acquirer.__enter__
 
     def shutdown(executor: Any, wait: bool = True, *, cancel_futures: bool = False) -> None:
         if wait:
-            _join(it for it in _abandoned if vars(it)["executor"] is executor)
+            join_all(executor)
         original_shutdown(executor, wait, cancel_futures=cancel_futures)
 
     def enter(self: Any) -> None:
-        _join(self.futures)
+        # The caller is `wait` or `as_completed`.
+        options = sys._getframe(1).f_locals
+        timeout = options.get("timeout")
+        awaits_all = len(self.futures) == 1 or options.get("return_when") == ALL_COMPLETED
+        for future in self.futures:
+            if isinstance(future, _Future):
+                future.call.join(timeout if awaits_all else 0)
+            elif timeout and not future.done():
+                # These functions wait on a private event, which they detach after a timeout.
+                record_timeout(future._condition)
         original_enter(self)
 
-    def forget() -> None:
-        _end_watches(_abandoned)
-
     pool.shutdown, acquirer.__enter__ = shutdown, enter
-    unfinished.unit_checks.append(lambda: _join(_abandoned))
-    unfinished.on_rollback.append(forget)
-    archive.before_packing.append(forget)
 
 
 def install() -> None:
