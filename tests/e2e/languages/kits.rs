@@ -186,7 +186,10 @@ fn the_python_kit_does_a_handlers_usual_work() {
     kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
     kit.fails("unset-filter", "", "correlation_id must be str");
     kit.fails("colliding-keys", "", "both become \"7\" in JSON");
-    kit.fails("late-job", "abc", "other code signalled later");
+    for case in ["late-job", "polled-worker", "late-async-job"] {
+        kit.fails(case, "abc", "other code signalled later");
+    }
+    kit.fails("held-rlock", "", "can never end");
     kit.puts("early-job", "abc", "abc");
     kit.fails("deadlock", "", "can never end");
     kit.fails("undecorated", "", "add @dataclass to Undecorated");
@@ -368,6 +371,7 @@ fn go_loses_no_error(kit: &Kit) {
     }
     kit.fails("ambiguous-fields", "abc", "has 2 fields named");
     kit.fails("embedded-time", "abc", "its JSON form lacks Name");
+    kit.fails("nested-time", "abc", "its JSON form lacks Name");
     let text = r#"{"Empty":{}}"#;
     let puts = json!([{"queue": "kit.out", "text": text, "content-type": "application/json"}]);
     assert_eq!(kit.wrong("omitted-error", "abc", puts), json!([]));

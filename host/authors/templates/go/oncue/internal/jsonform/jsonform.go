@@ -48,26 +48,68 @@ func mayEmbed(kind reflect.Type, outer ...reflect.Type) bool {
 
 // checkMarshaler refuses a struct that is encoded as one of its embedded fields alone, although
 // another field is set. Reflection cannot tell a promoted method from the struct's own method.
-func checkMarshaler(value reflect.Value) error {
-	if value = reflect.Indirect(value); value.Kind() != reflect.Struct {
+func (seen visited) checkMarshaler(value reflect.Value) error {
+	for value.Kind() == reflect.Pointer || value.Kind() == reflect.Interface {
+		if value.Kind() == reflect.Pointer {
+			key := pointer{value.Type(), value.Pointer()}
+			if seen[key] {
+				return nil
+			}
+			seen[key] = true
+			defer delete(seen, key)
+		}
+		value = value.Elem()
+	}
+	if value.Kind() != reflect.Struct || !value.CanInterface() {
 		return nil
 	}
-	var embedded, other []int
 	for index := range value.NumField() {
-		field, held := value.Type().Field(index), value.Field(index)
-		if field.IsExported() && field.Anonymous && isMarshaler(held) {
-			embedded = append(embedded, index)
-		} else if field.IsExported() && field.Tag.Get("json") != "-" && !held.IsZero() {
-			other = append(other, index)
+		field := value.Type().Field(index)
+		if !field.Anonymous || !isMarshaler(value.Field(index)) {
+			continue
+		}
+		embedded := readable(value, index)
+		lost := seen.checkMarshaler(embedded)
+		if other := otherSetField(value, index); other != "" {
+			lost = fmt.Errorf("a %v is encoded as its embedded %s alone, so its JSON form lacks "+
+				"%s; give the embedded field a name", value.Type(), field.Name, other)
+		}
+		if lost != nil && bytes.Equal(encode(value), encode(embedded)) {
+			return lost
 		}
 	}
-	if len(embedded) != 1 || len(other) == 0 || !value.CanInterface() ||
-		!bytes.Equal(encode(value), encode(value.Field(embedded[0]))) {
-		return nil
+	return nil
+}
+
+// readable returns a field of a struct in a form that can be encoded even if it is unexported.
+func readable(value reflect.Value, index int) reflect.Value {
+	if value.Field(index).CanInterface() {
+		return value.Field(index)
 	}
-	return fmt.Errorf("a %v is encoded as its embedded %s alone, so its JSON form lacks %s; "+
-		"give the embedded field a name", value.Type(),
-		value.Type().Field(embedded[0]).Name, value.Type().Field(other[0]).Name)
+	copied := reflect.New(value.Type()).Elem()
+	copied.Set(value)
+	field := copied.Field(index)
+	return reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem()
+}
+
+// otherSetField returns the name of a field, other than the one at index skipped, that holds data
+// which JSON would normally include. It returns "" if there is none.
+func otherSetField(value reflect.Value, skipped int) string {
+	isSet := func(held reflect.Value) bool { return held.IsValid() && !held.IsZero() }
+	for index := range value.NumField() {
+		field, held := value.Type().Field(index), value.Field(index)
+		if index == skipped || field.Tag.Get("json") == "-" || held.IsZero() {
+			continue
+		}
+		if isEmbeddedStruct(field) && !isMarshaler(held) {
+			if encoded, _ := fieldsOf(reflect.Indirect(held)); slices.ContainsFunc(encoded, isSet) {
+				return field.Name
+			}
+		} else if field.IsExported() || isEmbeddedStruct(field) {
+			return field.Name
+		}
+	}
+	return ""
 }
 
 func encode(value reflect.Value) []byte {
@@ -128,7 +170,7 @@ func (seen visited) findLost(value reflect.Value) error {
 		return nil
 	}
 	if isMarshaler(value) {
-		return checkMarshaler(value)
+		return seen.checkMarshaler(value)
 	}
 	switch value.Kind() {
 	case reflect.Pointer:
