@@ -34,6 +34,7 @@ mod recorder;
 pub(crate) mod remote;
 pub mod replay;
 pub(crate) mod request_marks;
+mod request_positions;
 pub(crate) mod rollout;
 mod round_trips;
 pub(crate) mod seats;

@@ -19,6 +19,7 @@ use oncue_core::unit_of_work::{
 use super::publish_counts::PublishCounts;
 use super::reads::CallReads;
 use super::request_marks;
+use super::request_positions::RequestPositions;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
 use crate::queues::{ManagerState, QueueState, state_expiry};
@@ -100,6 +101,8 @@ pub(crate) struct OpenUnit {
     /// The number of request/reply calls that the handler has made while working on the message
     /// `input`.
     pub(crate) requests: u32,
+    /// The positions of those calls, if an earlier attempt also sent requests for `input`.
+    pub(super) request_positions: Option<Box<RequestPositions>>,
     /// The data that the current handler call has read, which is saved if the call fails.
     pub(crate) call_reads: CallReads,
     /// The trace of the current handler call. For a trigger-style handler, the trace covers the
@@ -135,6 +138,7 @@ impl OpenUnit {
             hop: 0,
             input: None,
             requests: 0,
+            request_positions: None,
             call_reads: CallReads::default(),
             trace: None,
         }

@@ -109,3 +109,55 @@ fn is_request_refused(rig: &mut Rig, body: &'static str) -> bool {
     let mut refusals = handler.refusals.iter();
     refusals.any(|reason| reason.ends_with("[request-changed]"))
 }
+
+/// A handler that sends a list of requests and then fails.
+struct Sends {
+    session: Arc<TaskSession>,
+    requests: &'static [(&'static str, &'static str)],
+    is_refused: bool,
+}
+
+impl Handler for Sends {
+    async fn call(&mut self, _: &Arc<Delivered>) -> CallReport {
+        for (queue, body) in self.requests {
+            let result = self.session.request(plain(queue, body), 1).await;
+            self.is_refused |= matches!(result, Err(PortError::Cut(_)));
+        }
+        report(trapped())
+    }
+}
+
+#[test]
+fn a_retry_that_adds_or_skips_a_request_to_another_queue_repeats_nothing() {
+    const RATE: (&str, &str) = ("rates", "EUR");
+    const A: (&str, &str) = ("pay", "a");
+    const B: (&str, &str) = ("pay", "b");
+    let cases: [(&[_], &[_], &[&str], bool); 5] = [
+        (&[RATE, A, B], &[A, B], &["a", "b"], false),
+        (&[A, B], &[RATE, A, B], &["a", "b"], false),
+        (&[RATE, A], &[A, A], &["a", "a"], false),
+        (&[RATE], &[A], &["a"], false),
+        (&[RATE, A], &[B], &["a"], true),
+    ];
+    for (first, retry, paid, is_refused) in cases {
+        let mut rig = Rig::new();
+        rig.define("rates", &[]);
+        rig.define("pay", &[]);
+        rig.plugin("p", &[("grants.put", "*")], &[("in", &[])]);
+        rig.put("in", "order");
+        for (requests, is_refused) in [(first, false), (retry, is_refused), (retry, is_refused)] {
+            let session = rig.next_task();
+            let mut handler = Sends {
+                session: Arc::clone(&session),
+                requests,
+                is_refused: false,
+            };
+            rig.ask(drain::drain(&session, &mut handler));
+            session.finish(TaskCost::default());
+            rig.settle();
+            rig.advance(60_000);
+            assert_eq!(handler.is_refused, is_refused, "{first:?} {retry:?}");
+        }
+        assert_eq!(rig.bodies("pay"), paid, "{first:?} {retry:?}");
+    }
+}

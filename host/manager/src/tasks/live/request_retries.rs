@@ -1,9 +1,10 @@
-//! Reports retried requests that differ from the request of an earlier attempt.
+//! Finds the earlier request that a retried handler repeats, and reports any difference.
 
 use std::sync::atomic::Ordering;
 
 use oncue_core::message::MessageId;
-use oncue_store::KnownKey;
+use oncue_core::names::QueueName;
+use oncue_store::{KnownKey, StoreError};
 
 use super::request_keys::{self, Requester, ShortHash};
 use super::session::LiveSession;
@@ -26,6 +27,60 @@ impl LiveSession {
             version: &version.digest,
             settings: request_keys::settings_hash(&self.spec),
         }
+    }
+
+    /// Returns whether an earlier attempt of the handler sent a request for the message `input`.
+    /// `count` is the number of the current request in this attempt, starting at 1.
+    pub(super) fn is_retry(
+        &self,
+        requester: &Requester<'_>,
+        input: MessageId,
+        count: u32,
+    ) -> Result<bool, StoreError> {
+        // This attempt's first request writes the mark, so later requests cannot consult it.
+        if count == 1 {
+            let mark = RequestMark::read(&*self.shared.store, input)?;
+            let earlier = mark.first_expiry(|digest| requester.is_own(digest));
+            self.unit.lock().request_positions = earlier.map(|_| Box::default());
+        }
+        Ok(self.unit.lock().request_positions.is_some())
+    }
+
+    /// Returns the idempotency key of a retried handler's request to `queue`, and the key's record
+    /// if an earlier attempt sent the request.
+    ///
+    /// # Errors
+    /// Fails if an earlier attempt sent different content to `queue` at another position, because
+    /// it is then unknown whether this request repeats that one.
+    pub(super) fn key_of_retry(
+        &self,
+        requester: &Requester<'_>,
+        queue: &QueueName,
+        (input, count): (MessageId, u32),
+        look_up: impl Fn(&str) -> Result<Option<KnownKey>, StoreError>,
+    ) -> Result<(String, Option<KnownKey>), PortError> {
+        let mut positions = (self.unit.lock().request_positions.clone()).unwrap_or_default();
+        let (mut position, candidates) = positions.candidates(queue, count);
+        let key_at = |position: u32| requester.key(&format!("{input}/{position}"), &look_up);
+        for candidate in candidates {
+            let Some(known) = key_at(candidate)?.1 else {
+                continue;
+            };
+            if candidate != count && requester.has_changed(&known) {
+                return Err(PortError::Cut(format!(
+                    "the handler's request to queue \"{queue}\" is refused because it could be a \
+                     duplicate. An earlier attempt sent request {id} there with different content, \
+                     at another position among its requests. Check what that request did. Then \
+                     discard the message, or run `oncue message resend` on it [request-changed]",
+                    id = known.id
+                )));
+            }
+            position = candidate;
+            break;
+        }
+        positions.advance(queue.clone(), position);
+        self.unit.lock().request_positions = Some(positions);
+        Ok(key_at(position)?)
     }
 
     /// Fails if the request must not get the reply to the earlier request `known`. If it gets that

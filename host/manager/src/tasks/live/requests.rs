@@ -251,33 +251,31 @@ impl LiveSession {
         request.options.idempotency_key = None;
         let content = request_keys::content_hash(&request);
         let mut unit = self.unit.lock();
-        // Replies stay in the unit until it ends, so they count against its limit.
-        if unit.input_bytes >= self.byte_limit() {
-            return Err(PortError::OutputLimit(format!(
-                "the unit of work holds {bytes} bytes of messages and replies and has reached its \
-                 size limit. The reply to each request is kept until the commit, so make fewer \
-                 requests per message [output-limit]",
-                bytes = unit.input_bytes
-            )));
-        }
+        self.check_room_for_reply(&unit)?;
         let (mut put, sending) =
             self.build_put(&unit, route, request, Some(tagger), || self.next_put_id())?;
         let name = self.next_request_name(&mut unit);
         let requester = self.requester(&unit, content);
-        let (input, is_first) = (unit.input, unit.requests == 1);
+        let (input, count) = (unit.input, unit.requests);
         drop(unit);
         // Moving a queue changes its route, but a key stays on the queue that accepted the put.
         let (shared, target) = (&self.shared, route.target().local());
         let has_home = shared.homes.is_used() && shared.has_home(&target);
-        let (key, known) = requester.key(&name, |key| match has_home {
+        let look_up = |key: &str| match has_home {
             true => shared.find_key_on_any_route(&target, key),
             false => shared.store.key(&put.queue, &route.key(key), shared.now()),
-        })?;
+        };
+        let (key, known) = match input {
+            Some(input) if self.is_retry(&requester, input, count)? => {
+                self.key_of_retry(&requester, &target, (input, count), look_up)?
+            }
+            _ => requester.key(&name, look_up)?,
+        };
         if let Some(known) = &known {
             self.check_retry(&requester, known, input)?;
         }
         let mark = match input {
-            Some(input) if known.is_none() => self.check_mark(input, &requester, is_first)?,
+            Some(input) if known.is_none() => self.check_mark(input, &requester, count == 1)?,
             _ => None,
         };
         let is_untagged = known.as_ref().is_some_and(|it| it.body_digest.is_none());
@@ -305,6 +303,20 @@ impl LiveSession {
         }
         let prepared = PreparedRequest::Put(Box::new(put), sending, mark);
         Ok((prepared, is_untagged))
+    }
+
+    /// Fails if `unit` is full. Replies stay in the unit until it ends, so they count against its
+    /// limit.
+    fn check_room_for_reply(&self, unit: &OpenUnit) -> Result<(), PortError> {
+        if unit.input_bytes < self.byte_limit() {
+            return Ok(());
+        }
+        Err(PortError::OutputLimit(format!(
+            "the unit of work holds {bytes} bytes of messages and replies and has reached its size \
+             limit. The reply to each request is kept until the commit, so make fewer requests per \
+             message [output-limit]",
+            bytes = unit.input_bytes
+        )))
     }
 
     /// Returns an identifier for the handler's next request/reply call, from which the call's
