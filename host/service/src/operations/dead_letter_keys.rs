@@ -121,6 +121,12 @@ impl Session {
         local.is_remote() || self.handle().homes().elsewhere(&local).is_some()
     }
 
+    /// Returns whether `queue` has a home. Queues of other managers can then send it their failed
+    /// messages.
+    pub(super) fn has_home(&self, queue: &QueueName) -> bool {
+        self.handle().homes().queue_with_home(queue).is_some()
+    }
+
     /// Removes the `@MANAGER` suffix from `queue` if it names this queue manager.
     pub(super) fn without_own_manager(&self, queue: &QueueName) -> QueueName {
         match queue.manager() {

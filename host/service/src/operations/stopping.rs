@@ -89,7 +89,15 @@ impl Session {
             true => self.could_read_overflow(queue),
             false => self.could_read_failures(queue),
         };
-        if !destinations.iter().any(could_gain) {
+        // The definition at another queue manager is unknown, and could route messages anywhere.
+        let is_shared = holder.is_dead_letter() || self.has_home(holder);
+        let could_gain_elsewhere = |queue: &QueueName| {
+            is_shared
+                && self.is_elsewhere(queue)
+                && !self.may_receive_on(queue)
+                && self.could_read_elsewhere(queue)
+        };
+        if !(destinations.iter()).any(|it| could_gain(it) || could_gain_elsewhere(it)) {
             return Ok(());
         }
         let text = format!(
