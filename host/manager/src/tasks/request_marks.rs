@@ -2,7 +2,7 @@
 //!
 //! A request's idempotency key expires, but a dead letter or a paused queue can keep its message
 //! for longer. The message's mark then shows that a request without a key may not be new. The mark
-//! is written in the same commit as the handler's first request, and is deleted when the
+//! is written in the same commit as each new request, and is deleted when the
 //! message is removed by an operator, or by an attempt that sent a request. Other removals leave
 //! the mark behind, so that they cost nothing extra. The scheduler deletes such marks later.
 
@@ -10,6 +10,8 @@ use oncue_core::message::MessageId;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::StateWrite;
 use oncue_store::{Store, StoreError};
+
+use super::request_positions::SentRequest;
 
 /// The key-value namespace that maps a message's id to its [`RequestMark`], the record of the
 /// request/reply calls made while processing that message.
@@ -19,13 +21,20 @@ pub(crate) const NAMESPACE: &str = "oncue/requests";
 /// the handler, and an 8-byte expiry time.
 const ENTRY_BYTES: usize = 32 + 8;
 
+/// The maximum number of entries in a [`RequestMark`] beyond which no further [`SentRequest`] is
+/// recorded. Each request rewrites the whole mark.
+const MAX_ENTRIES: usize = 1024;
+
 /// A stored record of which handlers have made request/reply calls while processing one message.
 ///
 /// Requests are deduplicated for a limited time only. This record holds that deadline for each
-/// handler, so that a later retry is rejected instead of sending a duplicate.
+/// handler, so that a later retry is rejected instead of sending a duplicate. It also holds an
+/// entry for each request sent. Those entries have zeros in place of the hashes that identify a
+/// handler, so that older releases ignore them.
 pub(crate) struct RequestMark {
     message: MessageId,
     entries: Vec<u8>,
+    is_changed: bool,
 }
 
 impl RequestMark {
@@ -34,7 +43,11 @@ impl RequestMark {
     pub(crate) fn read(store: &dyn Store, message: MessageId) -> Result<Self, StoreError> {
         let stored = store.state(NAMESPACE, &message.to_string())?;
         let entries = stored.map_or_else(Vec::new, |(bytes, _)| bytes.to_vec());
-        Ok(Self { message, entries })
+        Ok(Self {
+            message,
+            entries,
+            is_changed: false,
+        })
     }
 
     /// Returns the time until which a handler's requests for this message are deduplicated, or
@@ -50,17 +63,52 @@ impl RequestMark {
     }
 
     /// Records that the handler identified by `digest` has sent a request, and that duplicates are
-    /// detected until `until`. Returns the store write that saves the change.
+    /// detected until `until`.
     ///
     /// Call this only for the handler's first request for the message, which has the earliest
     /// deadline.
-    pub(crate) fn add(mut self, digest: &[u8; 32], until: Timestamp) -> StateWrite {
+    pub(crate) fn add(&mut self, digest: &[u8; 32], until: Timestamp) {
         self.entries.extend_from_slice(digest);
         self.entries.extend_from_slice(&until.0.to_be_bytes());
-        StateWrite {
+        self.is_changed = true;
+    }
+
+    /// Returns the recorded requests of the process whose request digest is `digest`.
+    pub(crate) fn sent(&self, digest: &[u8; 32]) -> Vec<SentRequest> {
+        let entries = self.entries.chunks_exact(ENTRY_BYTES);
+        let own = entries.filter(|it| it[..6] == [0; 6] && it[6..12] == digest[..6]);
+        own.map(|entry| SentRequest {
+            position: u32::from_be_bytes(std::array::from_fn(|index| entry[12 + index])),
+            queue: std::array::from_fn(|index| entry[26 + index]),
+            fingerprint: std::array::from_fn(|index| entry[32 + index]),
+        })
+        .collect()
+    }
+
+    /// Records a request of the process whose request digest is `digest`, unless the mark is full.
+    pub(crate) fn add_sent(&mut self, digest: &[u8; 32], request: SentRequest) {
+        if !self.is_full() {
+            let mut entry = [0; ENTRY_BYTES];
+            entry[6..12].copy_from_slice(&digest[..6]);
+            entry[12..16].copy_from_slice(&request.position.to_be_bytes());
+            entry[26..32].copy_from_slice(&request.queue);
+            entry[32..38].copy_from_slice(&request.fingerprint);
+            self.entries.extend_from_slice(&entry);
+            self.is_changed = true;
+        }
+    }
+
+    /// Returns whether further requests go unrecorded.
+    pub(crate) fn is_full(&self) -> bool {
+        self.entries.len() >= MAX_ENTRIES * ENTRY_BYTES
+    }
+
+    /// Returns the store write that saves the mark, or `None` if it is unchanged.
+    pub(crate) fn into_write(self) -> Option<StateWrite> {
+        self.is_changed.then(|| StateWrite {
             value: Some(self.entries.into()),
             ..deletion(self.message)
-        }
+        })
     }
 }
 

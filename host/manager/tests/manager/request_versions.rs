@@ -10,7 +10,7 @@ use oncue_manager::tasks::{Handler, TaskSession, drain};
 
 use crate::rig::Rig;
 use crate::rollouts::roll_out;
-use crate::values::{plain, report, trapped};
+use crate::values::{name, plain, report, trapped};
 
 /// A handler that sends one request. The next version always fails afterwards.
 struct Charges {
@@ -127,12 +127,63 @@ impl Handler for Sends {
     }
 }
 
+/// Returns a manager with one message for a handler that may send requests to `rates` and `pay`.
+fn with_order() -> Rig {
+    let mut rig = Rig::new();
+    rig.define("rates", &[]);
+    rig.define("pay", &[]);
+    rig.plugin("p", &[("grants.put", "*")], &[("in", &[])]);
+    rig.put("in", "order");
+    rig
+}
+
+/// Runs one failing attempt that sends `requests`, and returns whether the host refused one.
+fn attempt(rig: &mut Rig, requests: &'static [(&'static str, &'static str)]) -> bool {
+    let session = rig.next_task();
+    let mut handler = Sends {
+        session: Arc::clone(&session),
+        requests,
+        is_refused: false,
+    };
+    rig.ask(drain::drain(&session, &mut handler));
+    session.finish(TaskCost::default());
+    rig.settle();
+    rig.advance(60_000);
+    handler.is_refused
+}
+
 #[test]
-fn a_retry_that_adds_or_skips_a_request_to_another_queue_repeats_nothing() {
+fn a_retry_sends_a_request_that_its_queue_refused_before() {
+    const BOTH: &[(&str, &str)] = &[("pay", "long"), ("pay", "b")];
+    let mut rig = with_order();
+    rig.define("pay", &[("max-message-length", "1")]);
+    assert!(!attempt(&mut rig, BOTH));
+    rig.define("pay", &[("max-message-length", "9")]);
+    assert!(!attempt(&mut rig, BOTH));
+    assert_eq!(rig.bodies("pay"), ["b", "long"]);
+}
+
+#[test]
+fn a_request_is_not_repeated_to_a_queue_that_was_defined_again() {
+    let mut rig = with_order();
+    assert!(!attempt(&mut rig, &[("pay", "a")]));
+    let handle = rig.handle.clone();
+    let deletion = async move { handle.queues().delete(name("pay"), true).await };
+    rig.ask(deletion).expect("deleted");
+    rig.define("pay", &[]);
+    assert!(attempt(&mut rig, &[("pay", "a")]));
+    assert_eq!(rig.depth("pay"), 0);
+}
+
+#[test]
+fn a_retry_that_adds_or_skips_a_request_repeats_nothing() {
     const RATE: (&str, &str) = ("rates", "EUR");
     const A: (&str, &str) = ("pay", "a");
     const B: (&str, &str) = ("pay", "b");
-    let cases: [(&[_], &[_], &[&str], bool); 5] = [
+    let cases: [(&[_], &[_], &[&str], bool); 8] = [
+        (&[A, B], &[B, A], &["a", "b"], false),
+        (&[A, B], &[B], &["a", "b"], false),
+        (&[B], &[A, B], &["b"], true),
         (&[RATE, A, B], &[A, B], &["a", "b"], false),
         (&[A, B], &[RATE, A, B], &["a", "b"], false),
         (&[RATE, A], &[A, A], &["a", "a"], false),
@@ -140,23 +191,13 @@ fn a_retry_that_adds_or_skips_a_request_to_another_queue_repeats_nothing() {
         (&[RATE, A], &[B], &["a"], true),
     ];
     for (first, retry, paid, is_refused) in cases {
-        let mut rig = Rig::new();
-        rig.define("rates", &[]);
-        rig.define("pay", &[]);
-        rig.plugin("p", &[("grants.put", "*")], &[("in", &[])]);
-        rig.put("in", "order");
+        let mut rig = with_order();
         for (requests, is_refused) in [(first, false), (retry, is_refused), (retry, is_refused)] {
-            let session = rig.next_task();
-            let mut handler = Sends {
-                session: Arc::clone(&session),
-                requests,
-                is_refused: false,
-            };
-            rig.ask(drain::drain(&session, &mut handler));
-            session.finish(TaskCost::default());
-            rig.settle();
-            rig.advance(60_000);
-            assert_eq!(handler.is_refused, is_refused, "{first:?} {retry:?}");
+            assert_eq!(
+                attempt(&mut rig, requests),
+                is_refused,
+                "{first:?} {retry:?}"
+            );
         }
         assert_eq!(rig.bodies("pay"), paid, "{first:?} {retry:?}");
     }

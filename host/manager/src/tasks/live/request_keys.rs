@@ -185,6 +185,18 @@ impl Requester<'_> {
         !self.has_changed(known) || known.body_digest.is_some_and(has_same_gets)
     }
 
+    /// Returns one hash of the request's content and of the messages that the handler has fetched.
+    pub(super) fn fingerprint(&self) -> ShortHash {
+        std::array::from_fn(|index| self.content[index] ^ self.gets[index])
+    }
+
+    /// Returns the end of the key that this request gets if the earlier request at its position
+    /// concerned other messages.
+    pub(super) fn separate_suffix(&self) -> String {
+        let gets = (self.gets.iter()).fold(0_u64, |all, byte| (all << 8) | u64::from(*byte));
+        format!("/{gets:012x}")
+    }
+
     /// Returns the idempotency key to use for this request. If the request has already been sent,
     /// also returns the key's stored record.
     ///
@@ -196,8 +208,7 @@ impl Requester<'_> {
         look_up: impl Fn(&str) -> Result<Option<KnownKey>, StoreError>,
     ) -> Result<(String, Option<KnownKey>), StoreError> {
         let reserved = format!("{REQUEST_KEY_PREFIX}{name}/{}", self.process);
-        let gets = (self.gets.iter()).fold(0_u64, |all, byte| (all << 8) | u64::from(*byte));
-        let separate = format!("{reserved}/{gets:012x}");
+        let separate = format!("{reserved}{}", self.separate_suffix());
         // The longer keys come first, because a shorter key may have expired since it was taken.
         if let Some(known) = look_up(&separate)? {
             return Ok((separate, Some(known)));

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::Put;
 use oncue_store::{KnownKey, StoreError};
 
 use super::request_keys::{self, Requester, ShortHash};
@@ -11,6 +12,7 @@ use super::session::LiveSession;
 use crate::contract::port::PortError;
 use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::request_marks::RequestMark;
+use crate::tasks::request_positions::{RequestPositions, SentRequest};
 
 impl LiveSession {
     /// Identifies the running call's request, whose body and headers have the hash `content`.
@@ -29,58 +31,76 @@ impl LiveSession {
         }
     }
 
-    /// Returns whether an earlier attempt of the handler sent a request for the message `input`.
-    /// `count` is the number of the current request in this attempt, starting at 1.
-    pub(super) fn is_retry(
-        &self,
-        requester: &Requester<'_>,
-        input: MessageId,
-        count: u32,
-    ) -> Result<bool, StoreError> {
-        // This attempt's first request writes the mark, so later requests cannot consult it.
-        if count == 1 {
-            let mark = RequestMark::read(&*self.shared.store, input)?;
-            let earlier = mark.first_expiry(|digest| requester.is_own(digest));
-            self.unit.lock().request_positions = earlier.map(|_| Box::default());
-        }
-        Ok(self.unit.lock().request_positions.is_some())
-    }
-
-    /// Returns the idempotency key of a retried handler's request to `queue`, and the key's record
-    /// if an earlier attempt sent the request.
+    /// Returns the position in the key of the attempt's request number `count` for the message
+    /// `input`. If the request repeats an earlier one to `queue`, that is the earlier position.
     ///
     /// # Errors
-    /// Fails if an earlier attempt sent different content to `queue` at another position, because
-    /// it is then unknown whether this request repeats that one.
-    pub(super) fn key_of_retry(
+    /// Fails if both the order and the content of the requests to `queue` have changed, because it
+    /// is then unknown which request repeats which.
+    pub(super) fn request_position(
         &self,
         requester: &Requester<'_>,
         queue: &QueueName,
         (input, count): (MessageId, u32),
         look_up: impl Fn(&str) -> Result<Option<KnownKey>, StoreError>,
-    ) -> Result<(String, Option<KnownKey>), PortError> {
-        let mut positions = (self.unit.lock().request_positions.clone()).unwrap_or_default();
-        let (mut position, candidates) = positions.candidates(queue, count);
-        let key_at = |position: u32| requester.key(&format!("{input}/{position}"), &look_up);
-        for candidate in candidates {
-            let Some(known) = key_at(candidate)?.1 else {
-                continue;
-            };
-            if candidate != count && requester.has_changed(&known) {
-                return Err(PortError::Cut(format!(
-                    "the handler's request to queue \"{queue}\" is refused because it could be a \
-                     duplicate. An earlier attempt sent request {id} there with different content, \
-                     at another position among its requests. Check what that request did. Then \
-                     discard the message, or run `oncue message resend` on it [request-changed]",
-                    id = known.id
-                )));
-            }
-            position = candidate;
-            break;
+    ) -> Result<u32, PortError> {
+        // This attempt adds to the mark, so only its first request can tell what was there before.
+        if count == 1 {
+            let earlier = RequestMark::read(&*self.shared.store, input)?.sent(&requester.digest());
+            self.unit.lock().request_positions = RequestPositions::after(earlier);
         }
-        positions.advance(queue.clone(), position);
+        let Some(mut positions) = self.unit.lock().request_positions.clone() else {
+            return Ok(count);
+        };
+        let request = SentRequest::new(count, queue, requester.fingerprint());
+        let conflict = || {
+            self.has_request_conflict.store(true, Ordering::Relaxed);
+            Err(order_changed(queue))
+        };
+        let mut position = count.max(positions.last(&request) + 1);
+        if let Some(earlier) = positions.identical(&request) {
+            position = earlier;
+        } else if positions.was_mismatched(&request) {
+            return conflict();
+        } else if let Some(earlier) = positions.next_in_order(&request).filter(|it| *it != count) {
+            let (_, known) = requester.key(&format!("{input}/{earlier}"), look_up)?;
+            // The earlier attempt's request at this position was refused, so nothing has shifted.
+            let fills_gap = position < earlier && !positions.was_used(position);
+            match known {
+                Some(known) if !requester.has_changed(&known) => position = earlier,
+                _ if fills_gap => {}
+                Some(_) => return conflict(),
+                None => position = earlier,
+            }
+        }
+        positions.push(request, position);
         self.unit.lock().request_positions = Some(positions);
-        Ok(key_at(position)?)
+        Ok(position)
+    }
+
+    /// Checks a request that an earlier attempt may have sent to `put`'s queue, but that has no key.
+    ///
+    /// The key of a non-persistent request does not survive a restart, so such a request is sent
+    /// again with a warning. Any other key was deleted with its queue, and the request is refused.
+    pub(super) fn check_lost_key(&self, input: MessageId, put: &Put) -> Result<(), PortError> {
+        let queue = &put.queue;
+        if put.header.persistent {
+            return Err(PortError::Cut(format!(
+                "the handler's request to queue \"{queue}\" is refused because it could be a \
+                 duplicate. The host no longer has the record of the earlier attempt's request, \
+                 usually because the queue was deleted since. Discard the message if that request \
+                 took effect, and otherwise resend it [request-expired]"
+            )));
+        }
+        tracing::warn!(
+            process = %self.spec.process,
+            "a non-persistent request for message {input} is sent to queue \"{queue}\" again, \
+             because the host no longer has the earlier request. Check whether both took effect, \
+             and make requests persistent if they must not be repeated"
+        );
+        let remark = || "a non-persistent request was sent again".to_owned();
+        self.progress.lock().remark(input, remark);
+        Ok(())
     }
 
     /// Fails if the request must not get the reply to the earlier request `known`. If it gets that
@@ -103,6 +123,15 @@ impl LiveSession {
         }
         Ok(())
     }
+}
+
+fn order_changed(queue: &QueueName) -> PortError {
+    PortError::Cut(format!(
+        "the handler's request to queue \"{queue}\" is refused because it could be a duplicate. An \
+         earlier attempt sent requests there that differ in both order and content. Check what \
+         those requests did. Then discard the message, or run `oncue message resend` on it \
+         [request-changed]"
+    ))
 }
 
 /// Logs a warning if another plugin version has already sent a request for the message `input`.

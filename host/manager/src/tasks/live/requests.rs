@@ -33,6 +33,7 @@ use crate::queues::{Phase, QueueState};
 use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::puts::check_accepts;
 use crate::tasks::request_marks::RequestMark;
+use crate::tasks::request_positions::SentRequest;
 use crate::tasks::task::Task;
 
 /// How long the idempotency key of a handler's request/reply call is kept, in milliseconds.
@@ -246,7 +247,6 @@ impl LiveSession {
         tagger: &RequestTagger,
     ) -> Result<(PreparedRequest, bool), PortError> {
         // The idempotency key derives from the input message and the request's number in the call.
-        let (queue_state, attributes) = (&route.queue, &route.attributes);
         request.options.reply_to = Some(QueueName::replies());
         request.options.idempotency_key = None;
         let content = request_keys::content_hash(&request);
@@ -265,17 +265,20 @@ impl LiveSession {
             true => shared.find_key_on_any_route(&target, key),
             false => shared.store.key(&put.queue, &route.key(key), shared.now()),
         };
-        let (key, known) = match input {
-            Some(input) if self.is_retry(&requester, input, count)? => {
-                self.key_of_retry(&requester, &target, (input, count), look_up)?
-            }
-            _ => requester.key(&name, look_up)?,
+        let position = match input {
+            Some(input) => self.request_position(&requester, &target, (input, count), look_up)?,
+            None => count,
         };
+        let name = input.map_or(name, |input| format!("{input}/{position}"));
+        let (key, known) = requester.key(&name, look_up)?;
         if let Some(known) = &known {
             self.check_retry(&requester, known, input)?;
         }
         let mark = match input {
-            Some(input) if known.is_none() => self.check_mark(input, &requester, count == 1)?,
+            Some(input) if known.is_none() => {
+                let sent = SentRequest::new(position, &target, requester.fingerprint());
+                self.check_mark(input, &requester, (sent, count), (&key, &put))?
+            }
             _ => None,
         };
         let is_untagged = known.as_ref().is_some_and(|it| it.body_digest.is_none());
@@ -283,7 +286,7 @@ impl LiveSession {
             Some(known) if has_home => return Ok((PreparedRequest::Known(known.id), is_untagged)),
             // An earlier attempt may have put the request before the queue was altered.
             Some(_) => {}
-            None => check_accepts(route, attributes, put.header.size)?,
+            None => check_accepts(route, &route.attributes, put.header.size)?,
         }
         put.key = Some(IdempotencyKey {
             key: route.key(&key).into_owned(),
@@ -291,18 +294,23 @@ impl LiveSession {
             body_digest: known.is_none().then(|| requester.digest()),
             until: self.shared.now().after(REQUEST_KEY_LIFE),
         });
-        if put.dead_letter.is_none() {
-            queue_state.apply_priority(&mut put.header);
-            (self.shared).apply_lifetime(queue_state, put.header.put_time, &mut put);
-        }
-        // Past the hop limit the request is a dead letter, to which no depth limit applies.
-        put.max_depth = (put.queue == queue_state.name).then_some(attributes.max_depth);
+        self.apply_queue_settings(route, &mut put);
         if known.is_some() {
             // The key may expire before the commit, and a retry must never create a message.
             put.max_depth = Some(0);
         }
         let prepared = PreparedRequest::Put(Box::new(put), sending, mark);
         Ok((prepared, is_untagged))
+    }
+
+    /// Gives a request the priority, lifetime and depth limit of its destination queue.
+    fn apply_queue_settings(&self, route: &Route, put: &mut Put) {
+        if put.dead_letter.is_none() {
+            route.queue.apply_priority(&mut put.header);
+            (self.shared).apply_lifetime(&route.queue, put.header.put_time, put);
+        }
+        // Past the hop limit the request is a dead letter, to which no depth limit applies.
+        put.max_depth = (put.queue == route.queue.name).then_some(route.attributes.max_depth);
     }
 
     /// Fails if `unit` is full. Replies stay in the unit until it ends, so they count against its
@@ -342,34 +350,41 @@ impl LiveSession {
     /// key has expired. The new request could then be a duplicate. Call this when the store has no
     /// key for the request.
     ///
-    /// On the handler's first request for `input`, returns a store write that records the key's
-    /// expiry time for later checks (see [`RequestMark`]).
+    /// Returns a store write that records the request for later checks (see [`RequestMark`]).
     fn check_mark(
         &self,
         input: MessageId,
         requester: &Requester<'_>,
-        is_first: bool,
+        (sent, count): (SentRequest, u32),
+        (key, put): (&str, &Put),
     ) -> Result<Option<StateWrite>, PortError> {
-        let mark = RequestMark::read(&*self.shared.store, input)?;
-        let now = self.shared.now();
+        let mut mark = RequestMark::read(&*self.shared.store, input)?;
+        let (now, digest) = (self.shared.now(), requester.digest());
         match mark.first_expiry(|digest| requester.is_own(digest)) {
-            None => {
-                let until = now.after(REQUEST_KEY_LIFE);
-                Ok(Some(mark.add(&requester.digest(), until)))
-            }
+            None => mark.add(&digest, now.after(REQUEST_KEY_LIFE)),
             Some(until) if now < until => {
-                if is_first {
+                if count == 1 {
                     warn_of_second_request(requester, &mark, input);
                 }
-                Ok(None)
             }
-            Some(_) => Err(PortError::Cut(format!(
-                "the handler's request to another queue is refused because it could be a \
-                 duplicate. The handler first sent a request for message {input} more than seven \
-                 days ago, and duplicates are detected for only seven days. Discard the message if \
-                 that request took effect, and otherwise resend it [request-expired]"
-            ))),
+            Some(_) => {
+                return Err(PortError::Cut(format!(
+                    "the handler's request to another queue is refused because it could be a \
+                     duplicate. The handler first sent a request for message {input} more than \
+                     seven days ago, and duplicates are detected for only seven days. Discard the \
+                     message if that request took effect, and otherwise resend it [request-expired]"
+                )));
+            }
         }
+        let was_sent = mark.sent(&digest).iter().any(|it| it.has_key_of(&sent));
+        let is_unrecorded_retry = mark.is_full() && self.unit.lock().request_positions.is_some();
+        if is_unrecorded_retry || (was_sent && !key.ends_with(&requester.separate_suffix())) {
+            self.check_lost_key(input, put)?;
+        }
+        if !was_sent {
+            mark.add_sent(&digest, sent);
+        }
+        Ok(mark.into_write())
     }
 
     fn take_reply(&self, awaited: &Awaited<'_>) -> Result<Search, PortError> {
