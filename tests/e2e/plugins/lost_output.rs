@@ -181,3 +181,32 @@ fn a_named_component_does_not_take_the_queue_after_a_restore() {
     assert!(reason.contains("p.toml"), "{reason}");
     assert_eq!(host.queue("q")["attributes"]["process"], "p");
 }
+
+#[test]
+fn a_removed_plugins_paused_process_admits_a_redeploy_and_holds_its_queue() {
+    let home = Dirs::new();
+    let component = packed(1, "[process.grants]\nput = ['echo.out']\n[queue.p]\n");
+    let run = |host: &Host, verb: &str| {
+        let (code, _, said) = crate::host::oncue(host, &[verb, "--process", "p"]);
+        assert_eq!(code, 0, "{said}");
+    };
+    home.write("p.wasm", &component);
+    let host = home.start();
+    host.wait_for_plugin("p", "ready");
+    run(&host, "pause");
+    home.remove("p.wasm");
+    until("the removal", || plugin_view(&host, "p").is_null());
+    host.stop();
+    let host = home.start();
+    home.write("p.wasm", &component);
+    host.wait_for_plugin("p", "ready");
+
+    home.remove("p.wasm");
+    until("the removal", || plugin_view(&host, "p").is_null());
+    home.write("renamed.wasm", &component);
+    let reason = super::quarantined(&host, "renamed");
+    assert!(reason.contains("oncue resume --process p"), "{reason}");
+    assert_eq!(host.queue("p")["attributes"]["process"], "p");
+    run(&host, "resume");
+    host.wait_for_plugin("renamed", "ready");
+}

@@ -132,6 +132,14 @@ pub(crate) struct Record {
     /// overrode its embedded manifest. Cleared when a version next loads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) overridden: Option<Digest>,
+    /// The queues that the plugin was the last to serve. An entry outlives the plugin in the same
+    /// way as those of `outputs`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) served: BTreeSet<QueueName>,
+    /// The components that had been replaced or rolled back when the plugin was last uninstalled.
+    /// They must not take over the queues in `served` under another name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) retired: Vec<Digest>,
 }
 
 /// The on-disk archive of good plugin versions.
@@ -471,6 +479,8 @@ mod tests {
             outputs: BTreeMap::from([(queue("orders"), queue("out"))]),
             named_files: BTreeMap::from([(queue("orders"), "orders-2.wasm".to_owned())]),
             overridden: Some(Digest::of(b"one")),
+            served: BTreeSet::from([queue("orders")]),
+            retired: vec![Digest::of(b"two")],
         };
         kept.write_record(&name(), &record).expect("written");
         fs::write(folder.path().join("records/bad.json"), "{").expect("a file");

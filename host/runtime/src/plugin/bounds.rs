@@ -24,6 +24,8 @@ pub(super) const MAX_RECORDS: usize = 10_000;
 /// The host uses these names to reject a plugin that is redeployed without its manifest. Such a
 /// plugin would have no output queue, so its output would be discarded.
 pub(super) const MAX_REMOVED_OUTPUTS: usize = 256;
+/// The maximum number of replaced or rolled-back components remembered for a removed plugin.
+pub(super) const MAX_RETIRED: usize = 8;
 /// The maximum size of the file with one plugin's version history, in bytes.
 pub(super) const MAX_RECORD_BYTES: u64 = 16 << 20;
 

@@ -67,6 +67,7 @@ impl Catalog {
                 let claims = requested.contains(queue)
                     && !other.lacks_pinned_manifest()
                     && !requested.iter().any(owns)
+                    && self.retired_conflict(name, &requested).is_none()
                     && self.named_file_conflict(name, &requested).is_none();
                 claims.then(|| wanted.source_name.clone())
             });

@@ -244,6 +244,7 @@ impl PluginEntry {
                 if let Some(definitions) = &definitions {
                     self.record.outputs = outputs(definitions, version.style);
                     self.record.named_files = self.named_files(&update.plugin);
+                    self.record.served.clone_from(&self.bound);
                 }
                 self.good = self.key(&update.plugin).map(|key| GoodVersion {
                     key,

@@ -38,8 +38,10 @@ impl Catalog {
     pub(crate) fn adopt_files(&mut self, stored: StoredFiles) -> Vec<Action> {
         let before = self.records.clone();
         for (plugin, record) in &mut self.records {
-            (record.named_files)
-                .retain(|queue, _| stored.get(queue).is_none_or(|(owner, _)| owner == plugin));
+            let is_kept =
+                |queue: &QueueName| stored.get(queue).is_none_or(|(owner, _)| owner == plugin);
+            record.named_files.retain(|queue, _| is_kept(queue));
+            record.served.retain(is_kept);
         }
         for (queue, (plugin, file)) in stored {
             self.owners.insert(queue.clone(), plugin.clone());

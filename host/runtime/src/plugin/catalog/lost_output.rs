@@ -57,6 +57,11 @@ fn has_no_history(record: &Record) -> bool {
     record.versions.is_empty() && record.pin.is_none()
 }
 
+/// Returns whether a plugin's saved record mentions no queue that the plugin was the last to serve.
+pub(super) fn has_no_queues(record: &Record) -> bool {
+    record.outputs.is_empty() && record.named_files.is_empty() && record.served.is_empty()
+}
+
 /// Returns a map from each of the handler's input queues to the handler's output queue. The map is
 /// empty if the handler has no output queue.
 pub(super) fn outputs(definitions: &Definitions, style: Style) -> BTreeMap<QueueName, QueueName> {
@@ -115,11 +120,13 @@ impl Catalog {
         let Some(served) = self.entries.get(plugin).map(|entry| entry.bound.clone()) else {
             return Vec::new();
         };
+        let count = |it: &Record| it.outputs.len() + it.named_files.len() + it.served.len();
         let supersede = |record: &mut Record| {
-            let before = record.outputs.len() + record.named_files.len();
+            let before = count(record);
             record.outputs.retain(|queue, _| !served.contains(queue));
             (record.named_files).retain(|queue, _| !served.contains(queue));
-            record.outputs.len() + record.named_files.len() < before
+            record.served.retain(|queue| !served.contains(queue));
+            count(record) < before
         };
         let mut actions = Vec::new();
         for (name, entry) in &mut self.entries {
@@ -131,8 +138,7 @@ impl Catalog {
             if !supersede(record) {
                 return true;
             }
-            let is_empty = record.outputs.is_empty() && record.named_files.is_empty();
-            if is_empty && !record.had_manifest_file && has_no_history(record) {
+            if has_no_queues(record) && !record.had_manifest_file && has_no_history(record) {
                 actions.push(Action::Forget(name.clone()));
                 return false;
             }
@@ -145,8 +151,13 @@ impl Catalog {
     /// Enforces `MAX_REMOVED_OUTPUTS`, the limit on saved records of removed plugins. If the limit
     /// is reached, drops one record and returns the action that deletes it from disk.
     pub(super) fn forget_excess_outputs(&mut self) -> Option<Action> {
-        let mut removed = self.records.iter().filter(|(_, it)| has_no_history(it));
-        let plugin = removed.nth(MAX_REMOVED_OUTPUTS - 1)?.0.clone();
+        let mut removed = Vec::from_iter(self.records.iter().filter(|(_, it)| has_no_history(it)));
+        // Drop a record that protects nothing before any other.
+        removed.sort_by_key(|(_, it)| {
+            let has_files = it.had_manifest_file || !it.named_files.is_empty();
+            it.outputs.is_empty() && it.retired.is_empty() && !has_files
+        });
+        let plugin = removed.get(MAX_REMOVED_OUTPUTS - 1..)?.last()?.0.clone();
         self.records.remove(&plugin);
         Some(Action::Forget(plugin))
     }
@@ -161,8 +172,10 @@ impl PluginEntry {
 
     /// Returns whether the plugin's stored definitions may have come from a manifest file.
     pub(super) fn had_manifest_file(&self) -> bool {
-        // Without a history, as after a restore, their source is unknown.
-        let may_have = self.is_inherited || self.record.had_manifest_file;
+        // Without a history, as after a restore, their source is unknown. An uninstalled plugin's
+        // process may remain in the store too, but only with the operator's settings.
+        let is_unknown = self.is_inherited && !self.record.uninstalled;
+        let may_have = is_unknown || self.record.had_manifest_file;
         let last = self.record.versions.first();
         last.map_or(may_have, |last| last.manifest.is_some())
     }

@@ -21,6 +21,7 @@ mod files;
 mod lost_file;
 mod lost_output;
 mod retention;
+mod retired;
 mod rollback;
 mod rollout;
 mod stalled;
@@ -204,7 +205,9 @@ impl Catalog {
                 continue;
             }
             let conflict = |queues: &BTreeSet<QueueName>| {
-                (self.conflict(plugin, queues)).or_else(|| self.named_file_conflict(plugin, queues))
+                self.conflict(plugin, queues)
+                    .or_else(|| self.retired_conflict(plugin, queues))
+                    .or_else(|| self.named_file_conflict(plugin, queues))
             };
             let last_output = self.last_output(plugin);
             let target = entry.target(plugin, &self.capacity, last_output, conflict);

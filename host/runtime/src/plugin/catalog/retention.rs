@@ -7,6 +7,8 @@ use oncue_core::names::PluginName;
 
 use super::super::digest::Digest;
 use super::entry::{PluginEntry, VersionCheck};
+use super::lost_output::has_no_queues;
+use super::retired::retired_components;
 use super::{Action, Catalog, FileState};
 
 impl Catalog {
@@ -23,11 +25,16 @@ impl Catalog {
         let mut record = entry.record;
         record.overridden = overridden;
         record.had_manifest_file = had_manifest_file;
+        record.retired = retired_components(&record);
         if record.pin.is_none() {
-            if record.outputs.is_empty() && record.named_files.is_empty() && !had_manifest_file {
+            if has_no_queues(&record) && !had_manifest_file {
                 return None;
             }
             record.versions.clear();
+        } else {
+            // After a restore, the pinned version may never have served on this host.
+            let owned = self.owners.iter().filter(|(_, owner)| *owner == plugin);
+            record.served.extend(owned.map(|(queue, _)| queue.clone()));
         }
         record.removed = true;
         record.uninstalled = true;

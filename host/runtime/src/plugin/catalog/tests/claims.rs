@@ -150,3 +150,37 @@ fn a_queue_stays_with_its_stored_owner_and_never_passes_to_an_earlier_version() 
     host.work(&[]);
     host.check("pay-1", &format!("ready {ONE}"));
 }
+
+#[test]
+fn a_queue_does_not_pass_to_a_replaced_or_rolled_back_version() {
+    const ONE: &str = "one|[queue.q]\n";
+    const TWO: &str = "two|[queue.q]\n";
+    for (rolls_back, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut host = Host::new();
+        for version in [ONE, TWO] {
+            host.files(&[("pay.wasm", version)]);
+            host.work(&[]);
+        }
+        let (mut current, mut retired) = (TWO, ONE);
+        if rolls_back {
+            let actions = host.catalog.rollback(&name("pay"), 1);
+            host.perform(actions);
+            host.turn();
+            host.work(&[]);
+            (current, retired) = (ONE, TWO);
+        }
+        host.files(&[("pay.wasm", "-"), ("copy.wasm", retired)]);
+        if restarts {
+            host = Host::after_restart(host.records);
+            host.files(&[("copy.wasm", retired)]);
+        }
+        host.work(&[]);
+        host.check("copy", "quarantined");
+        assert!(host.reason("copy").contains("removed plugin \"pay\""));
+        // The refused copy does not block a rename of the current version.
+        host.files(&[("payments.wasm", current)]);
+        host.work(&[]);
+        host.check("payments", &format!("ready {current}"));
+        host.check("copy", "quarantined");
+    }
+}

@@ -42,7 +42,7 @@ fn every_way_of_dropping_ends_with_the_right_version() {
     // Deleted.
     host.files(&[("invoices.wasm", "-")]);
     host.check("invoices", "none");
-    assert!(host.records.is_empty());
+    assert!(host.records.values().all(|it| it.versions.is_empty()));
     assert!(host.catalog.loaded().is_empty() && host.catalog.components().is_empty());
 }
 
