@@ -426,9 +426,9 @@ async fn a_queue_with_a_home_is_assumed_to_exchange_failed_messages_with_other_m
     let channel = json!({"url": "https://127.0.0.1:1", "token-secret": "key"});
     let berlin = "/v1/channels/berlin";
     guarded.json(&admin, "PUT", berlin, channel).await.is(201);
-    let set = json!({"queue": {"orders": {"home": "berlin"}}});
+    let set = json!({"queue": {"orders": {"home": "berlin"}, "failed": {"home": "oncue"}}});
     guarded.json(&admin, "POST", SETS, set).await.is(200);
-    for action in ["oncue.dead-letter/redrive", "orders/pause"] {
+    for action in ["failed/redrive", "orders/pause"] {
         let path = format!("/v1/queues/{action}");
         guarded.call(&made[0], "POST", &path).await.is(403);
         guarded.call(&made[1], "POST", &path).await.is(200);

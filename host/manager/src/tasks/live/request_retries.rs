@@ -78,7 +78,7 @@ impl LiveSession {
         Ok(position)
     }
 
-    /// Checks a request that an earlier attempt may have sent to `put`'s queue, but that has no key.
+    /// Checks a request that an earlier attempt may have sent, but whose key is gone.
     ///
     /// The key of a non-persistent request does not survive a restart, so such a request is sent
     /// again with a warning. Any other key was deleted with its queue, and the request is refused.
