@@ -183,6 +183,39 @@ fn a_named_component_does_not_take_the_queue_after_a_restore() {
 }
 
 #[test]
+fn removed_plugins_are_remembered_after_a_restore() {
+    let home = Dirs::new();
+    home.drop_sample(sample("shows-call"));
+    home.write("p.toml", "[process]\ncomponent = 'p-2.wasm'\n[queue.q]\n");
+    home.write("p-2.wasm", packed(1, "[queue.q]\n"));
+    let host = home.start();
+    host.wait_for_plugin("shows-call", "ready");
+    host.wait_for_plugin("p", "ready");
+    let component = std::fs::read(home.plugins().join("shows-call.wasm")).expect("read");
+    for file in ["shows-call.wasm", "shows-call.toml", "p.toml"] {
+        home.remove(file);
+    }
+    for plugin in ["shows-call", "p"] {
+        until("the removal", || plugin_view(&host, plugin).is_null());
+    }
+    // The command returns only after a complete scan, which saves the records.
+    let _ = crate::host::oncue(&host, &["plugin", "wait"]);
+    host.stop();
+    home.write("shows-call.wasm", &component);
+    // The second round checks that a quarantined plugin keeps its stored record.
+    for _ in 0..2 {
+        // A backup contains the store, but not the version history.
+        std::fs::remove_dir_all(home.data().join("plugins-kept")).expect("removed");
+        let host = home.start();
+        for (plugin, hint) in [("shows-call", "shows-call.out"), ("p-2", "p.toml")] {
+            let reason = host.wait_for_plugin(plugin, "quarantined")["reason"].to_string();
+            assert!(reason.contains(hint), "{reason}");
+        }
+        host.stop();
+    }
+}
+
+#[test]
 fn a_removed_plugins_paused_process_admits_a_redeploy_and_holds_its_queue() {
     let home = Dirs::new();
     let component = packed(1, "[process.grants]\nput = ['echo.out']\n[queue.p]\n");

@@ -120,13 +120,27 @@ impl Plugins<'_> {
         self.shared.plugin_pins.touch(plugin);
     }
 
-    /// Writes the changed plugin version pins to the store. A pin selects the version that runs
-    /// after a rollback or during a rollout.
+    /// Returns the serialized record of each removed plugin.
+    #[must_use]
+    pub fn removed(self) -> BTreeMap<PluginName, Bytes> {
+        self.shared.removed_plugins.stored()
+    }
+
+    /// Replaces the records of removed plugins. Returns whether there is a new change, which
+    /// [`Self::save_pins`] makes durable.
+    #[must_use]
+    pub fn set_removed(self, records: &BTreeMap<PluginName, Bytes>) -> bool {
+        self.shared.removed_plugins.replace(records)
+    }
+
+    /// Writes the changed plugin version pins and records of removed plugins to the store. A pin
+    /// selects the version that runs after a rollback or during a rollout.
     ///
     /// # Errors
     /// The write failed. The next call tries again.
     pub async fn save_pins(self) -> Result<(), ApiError> {
-        let records = self.shared.plugin_pins.unsaved();
+        let mut records = self.shared.plugin_pins.unsaved();
+        records.extend(self.shared.removed_plugins.unsaved());
         if !records.is_empty() {
             let unit = Unit {
                 records,
@@ -134,6 +148,7 @@ impl Plugins<'_> {
             };
             self.shared.store.commit(unit).await?;
             self.shared.plugin_pins.mark_saved();
+            self.shared.removed_plugins.mark_saved();
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
 //! Saves each plugin's rollback or rollout record (its pin) in the store, so that every backup
-//! includes it.
+//! includes it. The records of removed plugins are saved in the same way.
 //!
 //! The plugins directory owns these records and their format. The manager only stores them.
 
@@ -11,7 +11,8 @@ use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::Recovered;
 use parking_lot::Mutex;
 
-const ROW_PREFIX: &str = "plugin-pin/";
+pub(super) const PIN_PREFIX: &str = "plugin-pin/";
+pub(super) const REMOVED_PREFIX: &str = "plugin-removed/";
 
 #[derive(Default)]
 struct Pins {
@@ -21,13 +22,17 @@ struct Pins {
     unsaved: BTreeMap<PluginName, Option<Bytes>>,
 }
 
-#[derive(Default)]
-pub(crate) struct PluginPins(Mutex<Pins>);
+/// At most one stored record per plugin, and the prefix of those records' names.
+pub(crate) struct PluginRows(Mutex<Pins>, &'static str);
 
-impl PluginPins {
+impl PluginRows {
+    pub(super) fn new(prefix: &'static str) -> Self {
+        Self(Mutex::default(), prefix)
+    }
+
     pub(crate) fn recover(&self, recovered: &Recovered) {
         let rows = recovered.records.iter().filter_map(|(kind, name, pin)| {
-            let plugin = name.strip_prefix(ROW_PREFIX);
+            let plugin = name.strip_prefix(self.1);
             let plugin = plugin.filter(|_| *kind == RecordKind::Host)?;
             Some((PluginName::new(plugin).ok()?, pin.clone()))
         });
@@ -45,6 +50,15 @@ impl PluginPins {
         }
     }
 
+    /// Replaces all records with `rows`. Returns whether this adds or alters a pending change.
+    pub(crate) fn replace(&self, rows: &BTreeMap<PluginName, Bytes>) -> bool {
+        let (stored, before) = (self.stored(), self.0.lock().unsaved.clone());
+        for plugin in stored.keys().chain(before.keys()).chain(rows.keys()) {
+            self.set(plugin, rows.get(plugin).cloned());
+        }
+        self.0.lock().unsaved != before
+    }
+
     pub(crate) fn touch(&self, plugin: &PluginName) {
         let mut pins = self.0.lock();
         let stored = pins.stored.get(plugin).cloned();
@@ -57,7 +71,7 @@ impl PluginPins {
         let pins = self.0.lock();
         let rows = pins.unsaved.iter().map(|(plugin, pin)| RecordChange {
             kind: RecordKind::Host,
-            name: format!("{ROW_PREFIX}{plugin}"),
+            name: format!("{}{plugin}", self.1),
             value: pin.clone(),
         });
         rows.collect()

@@ -54,6 +54,7 @@ impl Manager {
         recover_databases(&mut self.cx, recovered)?;
         self.machines.recover(recovered)?;
         self.shared.plugin_pins.recover(recovered);
+        self.shared.removed_plugins.recover(recovered);
         self.shared.recover_expiring_plugins()?;
         notice_upgrade(&mut self.cx.catalog, recovered);
         self.refresh_components();

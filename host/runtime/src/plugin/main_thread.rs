@@ -16,10 +16,11 @@ use oncue_manager::contract::command::Answer;
 use oncue_manager::contract::plugin::{Loading, PluginCommand, Scanned};
 use oncue_manager::{ApiError, Handle};
 use parking_lot::{Condvar, Mutex};
+use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
 
-use super::archive::{Pin, Source};
+use super::archive::{Record, Source};
 use super::bounds::SLOW_FILE;
 use super::bridge;
 use super::catalog::{
@@ -122,10 +123,11 @@ impl Thread {
             unload,
         )
         .with_keys(config.keys.clone())
-        .with_stored_pins(stored_pins(handle))
+        .with_stored_pins(parse_rows(handle.plugins().pins(), "version pin"))
         .with_defined(defined)
         .with_shared(config.shared.clone());
         reconciler.adopt_outputs(outputs).await;
+        reconciler.adopt_removed(parse_rows(handle.plugins().removed(), "removal record"));
         reconciler.adopt_files(files).await;
         let workers = self.idle;
         let mut schedule = Schedule::new(&config, inbox);
@@ -157,6 +159,7 @@ impl Thread {
                         Ok(passed)
                     });
                     reconciler.checked(*job, result, schedule.now()).await;
+                    save_removed(handle, reconciler.removed_records()).await;
                 }
                 Wake::Command(None) => commands_open = false,
                 Wake::Command(Some(command)) => {
@@ -217,6 +220,7 @@ impl Thread {
             reconciler.retry(schedule.now()).await;
         }
         reconciler.scan(schedule.now()).await;
+        save_removed(handle, reconciler.removed_records()).await;
         handle.plugins().set_ignored_files(reconciler.ignored());
         // Do not wait for a slow writer. Its plugin is published when the file is complete.
         if !self.is_read && (reconciler.has_settled() || schedule.now() >= SLOW_FILE) {
@@ -286,18 +290,36 @@ async fn publish(
     })
 }
 
-fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
-    let mut pins = BTreeMap::new();
-    for (plugin, bytes) in handle.plugins().pins() {
-        match serde_json::from_slice(&bytes) {
-            Ok(pin) => drop(pins.insert(plugin, pin)),
+/// Saves the records of removed plugins in the store, so that backups include them. Deletes every
+/// stored record that is not in `records`.
+async fn save_removed(handle: &Handle, records: impl Iterator<Item = (&PluginName, Record)>) {
+    let rows = records.map(|(plugin, record)| {
+        let bytes = serde_json::to_vec(&record).expect("a record is plain data");
+        (plugin.clone(), bytes.into())
+    });
+    let is_changed = handle.plugins().set_removed(&rows.collect());
+    if is_changed && let Err(error) = handle.plugins().save_pins().await {
+        warn!(%error, "the records of removed plugins could not be saved in the store. The host is \
+                       retrying. Backups taken in the meantime may miss a plugin's removal");
+    }
+}
+
+/// Parses one stored JSON record per plugin. `kind` names an unreadable record in the warning.
+fn parse_rows<T: DeserializeOwned>(
+    rows: BTreeMap<PluginName, impl AsRef<[u8]>>,
+    kind: &str,
+) -> BTreeMap<PluginName, T> {
+    let mut parsed = BTreeMap::new();
+    for (plugin, bytes) in rows {
+        match serde_json::from_slice(bytes.as_ref()) {
+            Ok(row) => drop(parsed.insert(plugin, row)),
             Err(error) => {
-                warn!(%plugin, %error, "ignoring the plugin's saved rollback or rollout state. The \
-                    record in the store cannot be read")
+                warn!(%plugin, %error, "ignoring the plugin's saved {kind}. The record in the \
+                    store cannot be read")
             }
         }
     }
-    pins
+    parsed
 }
 
 /// Reads from the message store the plugin names that have definitions, each plugin's output

@@ -136,8 +136,19 @@ impl<T: AsyncFnMut(Update) -> Result<(), Refusal>> Reconciler<T> {
         self.perform(actions).await;
     }
 
+    /// Restores the records of removed plugins from `stored`. Call this after
+    /// [`Self::adopt_outputs`], so that a stored process definition takes precedence.
+    pub(crate) fn adopt_removed(&mut self, stored: BTreeMap<PluginName, Record>) {
+        self.catalog.adopt_removed(stored);
+    }
+
+    /// Returns the records of removed plugins, for saving in the store.
+    pub(crate) fn removed_records(&self) -> impl Iterator<Item = (&PluginName, Record)> {
+        self.catalog.removed_records()
+    }
+
     /// Restores the names of the component files that manifests name from `stored`. Call this after
-    /// [`Self::adopt_outputs`].
+    /// [`Self::adopt_removed`].
     pub(crate) async fn adopt_files(&mut self, stored: StoredFiles) {
         let actions = self.catalog.adopt_files(stored);
         self.perform(actions).await;

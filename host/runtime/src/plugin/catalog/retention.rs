@@ -1,10 +1,11 @@
 //! Decides which components stay archived or loaded, and records the removal of plugins that have a
 //! stored history but no files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::names::PluginName;
 
+use super::super::archive::Record;
 use super::super::digest::Digest;
 use super::entry::{PluginEntry, VersionCheck};
 use super::lost_output::has_no_queues;
@@ -77,6 +78,30 @@ impl Catalog {
             }
         }
         actions
+    }
+
+    /// Returns the records of the plugins that have not served since their removal, for saving in
+    /// the store. Versions are omitted, because a backup has no components, and so is the pin.
+    pub(crate) fn removed_records(&self) -> impl Iterator<Item = (&PluginName, Record)> {
+        let present = self.entries.iter().map(|(name, it)| (name, &it.record));
+        let all = present.chain(&self.records);
+        let removed = all.filter(|(_, it)| it.removed || it.uninstalled);
+        removed.map(|(plugin, record)| {
+            let mut small = record.clone();
+            if let Some(last) = std::mem::take(&mut small.versions).first() {
+                small.had_manifest_file = last.manifest.is_some();
+            }
+            small.retired = retired_components(record);
+            small.pin = None;
+            (plugin, small)
+        })
+    }
+
+    /// Adds the store's records of removed plugins, except for plugins that already have a record.
+    pub(crate) fn adopt_removed(&mut self, stored: BTreeMap<PluginName, Record>) {
+        for (plugin, record) in stored {
+            self.records.entry(plugin).or_insert(record);
+        }
     }
 
     /// Returns the digests of all components that must stay in the archive.
