@@ -422,13 +422,13 @@ async fn a_current_or_former_backout_queue_cannot_be_used_to_divert_messages() {
 
 #[tokio::test]
 async fn a_queue_with_a_home_is_assumed_to_exchange_failed_messages_with_other_managers() {
-    let (guarded, admin, made) = with_operators(DEAD_LETTER, "orders").await;
-    let channel = json!({"url": "https://127.0.0.1:1", "token-secret": "key"});
-    let berlin = "/v1/channels/berlin";
-    guarded.json(&admin, "PUT", berlin, channel).await.is(201);
-    let set = json!({"queue": {"orders": {"home": "berlin"}, "failed": {"home": "oncue"}}});
-    guarded.json(&admin, "POST", SETS, set).await.is(200);
-    for action in ["failed/redrive", "orders/pause"] {
+    for (readable, action) in [("failed", "failed/redrive"), (DEAD_LETTER, "orders/pause")] {
+        let (guarded, admin, made) = with_operators(readable, "orders").await;
+        let channel = json!({"url": "https://127.0.0.1:1", "token-secret": "key"});
+        let berlin = "/v1/channels/berlin";
+        guarded.json(&admin, "PUT", berlin, channel).await.is(201);
+        let set = json!({"queue": {"orders": {"home": "berlin"}, "failed": {"home": "oncue"}}});
+        guarded.json(&admin, "POST", SETS, set).await.is(200);
         let path = format!("/v1/queues/{action}");
         guarded.call(&made[0], "POST", &path).await.is(403);
         guarded.call(&made[1], "POST", &path).await.is(200);
