@@ -169,6 +169,18 @@ fn a_home_that_disagrees_refuses_or_is_gone_is_named() {
 }
 
 #[test]
+fn a_reader_of_dead_letters_cannot_restrict_a_queue_that_a_channel_can_reach() {
+    let (paris, berlin) = pair();
+    berlin.says("queue define orders-b", 0, "");
+    paris.put("orders-b@berlin", b"one");
+    crate::wait::until("the arrival", || berlin.bodies("orders-b") == ["one"]);
+    let grants = "reader --role application --operate orders-b --browse oncue.dead-letter";
+    let reader = token(&berlin.home, &Vec::from_iter(grants.split(' ')));
+    let response = ask(&berlin, &reader, "POST", "/v1/queues/orders-b/pause").expect(403);
+    assert!(response.json().to_string().contains("dead-letter queue"));
+}
+
+#[test]
 fn a_move_warns_of_an_output_queue_that_stays_behind() {
     let (paris, berlin) = pair();
     for site in [&paris, &berlin] {

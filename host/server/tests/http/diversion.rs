@@ -500,3 +500,20 @@ async fn stopping_a_channel_or_setting_its_messages_aside_reveals_no_messages() 
     let resend = format!("{berlin}/reset?choice=resend");
     guarded.call(narrow, "POST", &resend).await.is(200);
 }
+
+#[tokio::test]
+async fn a_handler_is_assumed_to_pass_failed_messages_on() {
+    let set =
+        json!({"queue": {"orders": {}, "served": {"process": "echo"}}, "process": {"echo": {}}});
+    let grants = [
+        definer(&["b"], &[]),
+        definer(&["b", "orders"], &[]),
+        definer(&[], &[]),
+    ];
+    let (guarded, made) = start(set, grants).await;
+    for (token, status) in made.iter().zip([403, 200, 200]) {
+        let backout = json!({"backout-queue": "served"});
+        let response = guarded.json(token, "PATCH", "/v1/queues/orders", backout);
+        response.await.is(status);
+    }
+}

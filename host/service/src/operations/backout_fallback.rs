@@ -119,14 +119,15 @@ impl Definitions<'_> {
     }
 
     /// Fails if `queue` is the backout queue of any queue that the client may not read. That is
-    /// assumed if `queue` has a home, because its sources at other managers are unknown.
+    /// assumed if other managers can send to `queue`, because its sources there are unknown.
     ///
     /// Call this only for a client that may not read `queue` itself.
     fn check_as_backout_queue(self, queue: &QueueName) -> Result<()> {
         // Changing a backout queue could divert its sources' failed messages to the dead-letter
         // queue, where the client might read them.
         let sources = self.handle().dead_letters().sources_of(queue);
-        match !self.has_home(queue) && sources.iter().all(|source| self.may_read(source)) {
+        let has_remote_sources = self.has_home(queue) || self.handle().channels().has_senders();
+        match !has_remote_sources && sources.iter().all(|source| self.may_read(source)) {
             true => Ok(()),
             false => Err(self.fallback_refusal(queue)),
         }

@@ -141,12 +141,14 @@ impl Session {
     }
 
     /// Returns whether moving messages from `queue` to `to` could expose them to the client through
-    /// the dead-letter exchange of `to`, or through its unknown definition at another manager.
+    /// the dead-letter exchange or handler of `to`, or its unknown definition at another manager.
     fn could_read_past(&self, queue: &QueueName, to: &QueueName) -> bool {
         let declaration = self.handle().declared().declaration(to);
         let has_exchange =
             declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some());
-        (has_exchange || self.is_elsewhere(to)) && self.could_read_elsewhere(queue)
+        let attributes = self.handle().dead_letters().attributes(to);
+        let has_handler = attributes.is_some_and(|it| it.process.is_some());
+        (has_exchange || has_handler || self.is_elsewhere(to)) && self.could_read_elsewhere(queue)
     }
 
     /// Returns whether sending the dead letters of `queue` to the queue `to` could let the client
