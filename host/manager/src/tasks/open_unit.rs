@@ -101,7 +101,7 @@ pub(crate) struct OpenUnit {
     /// The number of request/reply calls that the handler has made while working on the message
     /// `input`.
     pub(crate) requests: u32,
-    /// The positions of those calls, if an earlier attempt also sent requests for `input`.
+    /// The positions of those calls, and of the calls of earlier attempts.
     pub(super) request_positions: Option<Box<RequestPositions>>,
     /// The data that the current handler call has read, which is saved if the call fails.
     pub(crate) call_reads: CallReads,

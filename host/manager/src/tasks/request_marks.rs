@@ -73,26 +73,31 @@ impl RequestMark {
         self.is_changed = true;
     }
 
-    /// Returns the recorded requests of the process whose request digest is `digest`.
+    /// Returns the recorded requests of the handler whose request digest is `digest`.
     pub(crate) fn sent(&self, digest: &[u8; 32]) -> Vec<SentRequest> {
         let entries = self.entries.chunks_exact(ENTRY_BYTES);
-        let own = entries.filter(|it| it[..6] == [0; 6] && it[6..12] == digest[..6]);
+        // A match of either the process or the queue is enough, as it is for a request's key.
+        let is_own = |it: &[u8]| it[6..9] == digest[..3] || it[9..12] == digest[16..19];
+        let own = entries.filter(|it| it[..6] == [0; 6] && is_own(it));
         own.map(|entry| SentRequest {
             position: u32::from_be_bytes(std::array::from_fn(|index| entry[12 + index])),
             queue: std::array::from_fn(|index| entry[26 + index]),
             fingerprint: std::array::from_fn(|index| entry[32 + index]),
+            is_refused: entry[38] == 1,
         })
         .collect()
     }
 
-    /// Records a request of the process whose request digest is `digest`, unless the mark is full.
+    /// Records a request of the handler whose request digest is `digest`, unless the mark is full.
     pub(crate) fn add_sent(&mut self, digest: &[u8; 32], request: SentRequest) {
         if !self.is_full() {
             let mut entry = [0; ENTRY_BYTES];
-            entry[6..12].copy_from_slice(&digest[..6]);
+            entry[6..9].copy_from_slice(&digest[..3]);
+            entry[9..12].copy_from_slice(&digest[16..19]);
             entry[12..16].copy_from_slice(&request.position.to_be_bytes());
             entry[26..32].copy_from_slice(&request.queue);
             entry[32..38].copy_from_slice(&request.fingerprint);
+            entry[38] = u8::from(request.is_refused);
             self.entries.extend_from_slice(&entry);
             self.is_changed = true;
         }

@@ -7,7 +7,7 @@
 use oncue_core::names::QueueName;
 use sha2::{Digest as _, Sha256};
 
-/// The position, destination and content of a request that a handler has sent.
+/// The position, destination and content of a request that a handler has made.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SentRequest {
     /// The number in the request's idempotency key.
@@ -16,6 +16,8 @@ pub(crate) struct SentRequest {
     pub(super) queue: [u8; 6],
     /// A hash of the request's content, and of the messages that the handler had fetched.
     pub(super) fingerprint: [u8; 6],
+    /// Whether the host refused the request, for example because its queue was full.
+    pub(super) is_refused: bool,
 }
 
 impl SentRequest {
@@ -25,6 +27,7 @@ impl SentRequest {
             position,
             queue: std::array::from_fn(|index| hash[index]),
             fingerprint,
+            is_refused: false,
         }
     }
 
@@ -38,26 +41,49 @@ impl SentRequest {
     }
 }
 
+/// The maximum number of refused requests that are recorded for one message.
+const MAX_REFUSED: usize = 16;
+
 /// The requests of a handler's earlier attempts, and the progress of the current attempt.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct RequestPositions {
+    /// The requests that earlier attempts sent.
     earlier: Vec<SentRequest>,
+    /// The requests of earlier attempts that the host refused.
+    refused: Vec<SentRequest>,
     /// The current attempt's requests, with the positions that they were given.
     current: Vec<SentRequest>,
 }
 
 impl RequestPositions {
-    /// Returns `None` if no earlier attempt has sent a request.
-    pub(crate) fn after(earlier: Vec<SentRequest>) -> Option<Box<Self>> {
-        let current = Vec::new();
-        (!earlier.is_empty()).then(|| Box::new(Self { earlier, current }))
+    pub(crate) fn after(recorded: Vec<SentRequest>) -> Self {
+        let (refused, earlier) = recorded.into_iter().partition(|it| it.is_refused);
+        Self {
+            earlier,
+            refused,
+            current: Vec::new(),
+        }
     }
 
-    /// Returns the position of an identical earlier request that is not yet matched.
+    /// Returns whether an earlier attempt sent a request.
+    pub(crate) fn is_retry(&self) -> bool {
+        !self.earlier.is_empty()
+    }
+
+    /// Returns the position of an identical earlier request that is not yet matched. A refused
+    /// request counts too, unless another request has been sent with its key since.
     pub(crate) fn identical(&self, request: &SentRequest) -> Option<u32> {
-        let is_open = |it: &&SentRequest| !self.current.iter().any(|used| used.has_key_of(it));
-        let identical = self.earlier.iter().filter(|it| it.is_identical(request));
-        identical.filter(is_open).map(|it| it.position).min()
+        let is_free = |it: &&SentRequest| !self.earlier.iter().any(|sent| sent.has_key_of(it));
+        let mut all = self
+            .earlier
+            .iter()
+            .chain(self.refused.iter().filter(is_free));
+        let found = all.find(|it| it.is_identical(request) && !self.is_matched(it));
+        found.map(|it| it.position)
+    }
+
+    fn is_matched(&self, earlier: &SentRequest) -> bool {
+        self.current.iter().any(|it| it.has_key_of(earlier))
     }
 
     /// Returns whether an identical earlier request was mistaken for a different request of this
@@ -76,18 +102,26 @@ impl RequestPositions {
         same_queue.map(|it| it.position).max().unwrap_or(0)
     }
 
-    /// Returns the position of the earlier request that comes next on the queue of `request`.
-    pub(crate) fn next_in_order(&self, request: &SentRequest) -> Option<u32> {
-        let last = self.last(request);
+    /// Returns the position of the first earlier request to the queue of `request` that is not yet
+    /// matched.
+    pub(crate) fn first_unmatched(&self, request: &SentRequest) -> Option<u32> {
         let same_queue = self.earlier.iter().filter(|it| it.queue == request.queue);
-        let positions = same_queue.map(|it| it.position);
-        positions.filter(|position| *position > last).min()
+        let unmatched = same_queue.filter(|it| !self.is_matched(it));
+        unmatched.map(|it| it.position).min()
     }
 
-    /// Returns whether an earlier attempt sent a request at `position`. If not, the host refused
-    /// that request, or the attempt ended before it.
-    pub(crate) fn was_used(&self, position: u32) -> bool {
-        self.earlier.iter().any(|it| it.position == position)
+    /// Returns the refused requests of this attempt that are missing from `recorded`. The latest
+    /// request is excluded, because it is about to be sent.
+    pub(crate) fn newly_refused(&self, recorded: &[SentRequest]) -> Vec<SentRequest> {
+        let count = recorded.iter().filter(|it| it.is_refused).count();
+        let before = &self.current[..self.current.len().saturating_sub(1)];
+        let is_missing = |it: &&SentRequest| !recorded.iter().any(|known| known.has_key_of(it));
+        let missing = before.iter().filter(is_missing);
+        let refused = missing.map(|it| SentRequest {
+            is_refused: true,
+            ..*it
+        });
+        refused.take(MAX_REFUSED.saturating_sub(count)).collect()
     }
 
     /// Records a request of this attempt, at the position that it was given.

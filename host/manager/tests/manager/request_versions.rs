@@ -164,6 +164,15 @@ fn a_retry_sends_a_request_that_its_queue_refused_before() {
 }
 
 #[test]
+fn a_changed_request_does_not_take_the_position_of_a_refused_one() {
+    let mut rig = with_order();
+    rig.define("pay", &[("max-message-length", "1")]);
+    assert!(!attempt(&mut rig, &[("pay", "long"), ("pay", "a")]));
+    assert!(attempt(&mut rig, &[("pay", "b")]));
+    assert_eq!(rig.bodies("pay"), ["a"]);
+}
+
+#[test]
 fn a_request_is_not_repeated_to_a_queue_that_was_defined_again() {
     let mut rig = with_order();
     assert!(!attempt(&mut rig, &[("pay", "a")]));
@@ -180,7 +189,8 @@ fn a_retry_that_adds_or_skips_a_request_repeats_nothing() {
     const RATE: (&str, &str) = ("rates", "EUR");
     const A: (&str, &str) = ("pay", "a");
     const B: (&str, &str) = ("pay", "b");
-    let cases: [(&[_], &[_], &[&str], bool); 8] = [
+    let cases: [(&[_], &[_], &[&str], bool); 9] = [
+        (&[A, B], &[B, ("pay", "c")], &["a", "b"], true),
         (&[A, B], &[B, A], &["a", "b"], false),
         (&[A, B], &[B], &["a", "b"], false),
         (&[B], &[A, B], &["b"], true),

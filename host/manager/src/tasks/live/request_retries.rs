@@ -45,12 +45,13 @@ impl LiveSession {
         look_up: impl Fn(&str) -> Result<Option<KnownKey>, StoreError>,
     ) -> Result<u32, PortError> {
         // This attempt adds to the mark, so only its first request can tell what was there before.
-        if count == 1 {
-            let earlier = RequestMark::read(&*self.shared.store, input)?.sent(&requester.digest());
-            self.unit.lock().request_positions = RequestPositions::after(earlier);
-        }
-        let Some(mut positions) = self.unit.lock().request_positions.clone() else {
-            return Ok(count);
+        let stored = self.unit.lock().request_positions.clone();
+        let mut positions = match stored.filter(|_| count > 1) {
+            Some(positions) => positions,
+            None => {
+                let mark = RequestMark::read(&*self.shared.store, input)?;
+                Box::new(RequestPositions::after(mark.sent(&requester.digest())))
+            }
         };
         let request = SentRequest::new(count, queue, requester.fingerprint());
         let conflict = || {
@@ -62,16 +63,13 @@ impl LiveSession {
             position = earlier;
         } else if positions.was_mismatched(&request) {
             return conflict();
-        } else if let Some(earlier) = positions.next_in_order(&request).filter(|it| *it != count) {
+        } else if let Some(earlier) = positions.first_unmatched(&request) {
+            // Changed content, such as a timestamp, is accepted only at an unchanged position.
             let (_, known) = requester.key(&format!("{input}/{earlier}"), look_up)?;
-            // The earlier attempt's request at this position was refused, so nothing has shifted.
-            let fills_gap = position < earlier && !positions.was_used(position);
-            match known {
-                Some(known) if !requester.has_changed(&known) => position = earlier,
-                _ if fills_gap => {}
-                Some(_) => return conflict(),
-                None => position = earlier,
+            if earlier != count && known.is_some_and(|it| requester.has_changed(&it)) {
+                return conflict();
             }
+            position = earlier;
         }
         positions.push(request, position);
         self.unit.lock().request_positions = Some(positions);

@@ -376,10 +376,15 @@ impl LiveSession {
                 )));
             }
         }
-        let was_sent = mark.sent(&digest).iter().any(|it| it.has_key_of(&sent));
-        let is_unrecorded_retry = mark.is_full() && self.unit.lock().request_positions.is_some();
+        let recorded = mark.sent(&digest);
+        let was_sent = (recorded.iter()).any(|it| !it.is_refused && it.has_key_of(&sent));
+        let positions = (self.unit.lock().request_positions.clone()).unwrap_or_default();
+        let is_unrecorded_retry = mark.is_full() && positions.is_retry();
         if is_unrecorded_retry || (was_sent && !key.ends_with(&requester.separate_suffix())) {
             self.check_lost_key(input, put)?;
+        }
+        for refused in positions.newly_refused(&recorded) {
+            mark.add_sent(&digest, refused);
         }
         if !was_sent {
             mark.add_sent(&digest, sent);
