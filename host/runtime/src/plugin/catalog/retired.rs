@@ -16,18 +16,18 @@ use super::super::digest::Digest;
 use super::super::refusal::Refusal;
 use super::Catalog;
 
-/// Returns the components that the plugin with the history `record` has replaced or rolled back.
+/// Returns the components that the plugin with the history `record` has replaced, rolled back or
+/// not yet promoted.
 pub(super) fn retired_components(record: &Record) -> Vec<Digest> {
     let pin = record.pin.as_ref();
     let newest = record.versions.first().map(|version| &version.component);
     let current = pin.map(|pin| &pin.component).or(newest);
-    // The next version of an open rollout has not been rolled back.
-    let next = (pin.filter(|pin| pin.is_open_rollout())).map(|pin| &pin.instead_of);
+    // This includes the next version of an open rollout, which a rename must not promote.
     let withheld = pin.map(|pin| &pin.instead_of).into_iter();
     let versions = record.versions.iter().map(|version| &version.component);
     let mut retired = Vec::new();
     for component in withheld.chain(versions).chain(&record.retired) {
-        if ![current, next].contains(&Some(component)) && !retired.contains(component) {
+        if current != Some(component) && !retired.contains(component) {
             retired.push(component.clone());
         }
     }
@@ -54,6 +54,10 @@ impl Catalog {
             is_retired.then_some((owner, record, queue))
         })?;
         let (fate, step) = match &record.pin {
+            Some(pin) if pin.instead_of == component && pin.is_open_rollout() => (
+                "still being rolled out",
+                format!("restore plugin \"{owner}\" and promote it"),
+            ),
             Some(pin) if pin.instead_of == component => (
                 "rolled back",
                 format!("deploy the previous version and then this one as plugin \"{owner}\""),
