@@ -160,6 +160,12 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     kit.fails("private-fields", "", "without public fields");
     kit.fails("unset-filter", "", "correlationId must be a string");
     kit.fails("forward-options", "", "forward takes no options");
+    for name in ["replyTo", "idempotencyKey"] {
+        let options = json!({name: "kit.out"}).to_string();
+        let error =
+            format!("TypeError: request takes no {name}, because the host sets its own; remove it");
+        kit.puts("request-options", &options, &error);
+    }
     kit.fails("retry-without-reason", "", "taken as the reason");
     kit.fails(
         "given-options",

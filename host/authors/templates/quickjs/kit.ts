@@ -176,7 +176,7 @@ function parse<T>(text: string, failure: (why: string) => Error): T {
 export interface PutOptions {
   /** Ties an answer to its question. */
   correlationId?: string | null;
-  /** The queue for answers. */
+  /** The queue for replies. {@link request} refuses this option. */
   replyTo?: string | null;
   /** Its members are handled in order, one at a time. */
   group?: string | null;
@@ -194,7 +194,7 @@ export interface PutOptions {
   delay?: number | null;
   /** Milliseconds from the commit until it is dropped. */
   expiry?: number | null;
-  /** A repeat within the queue's `idempotency-window` puts nothing. */
+  /** A repeat within the queue's `idempotency-window` puts nothing. {@link request} refuses it. */
   idempotencyKey?: string | null;
 }
 
@@ -276,6 +276,7 @@ export function putRestartingHops(queue: string, value: unknown, options: PutOpt
 /**
  * Sends a request and returns the reply, for which it waits at most `wait` (up to 60 000). The
  * request is put at once, outside the unit of work. A retry finds the first attempt's reply.
+ * @throws {TypeError} if `replyTo` or `idempotencyKey` is set, because the host sets both itself.
  * @throws {Refusal} if no reply arrives in time, or for the reasons of {@link put}.
  */
 export function request(
@@ -284,7 +285,13 @@ export function request(
   wait: number,
   options: PutOptions = {},
 ): Message {
-  return new Message(ask(() => queues.request(queue, ...encode(value, options), wait)));
+  const encoded = ask(() => encode(value, options));
+  for (const name of ["replyTo", "idempotencyKey"] as const) {
+    if ((encoded[1][name] ?? null) !== null) {
+      throw new TypeError(`request takes no ${name}, because the host sets its own; remove it`);
+    }
+  }
+  return new Message(ask(() => queues.request(queue, ...encoded, wait)));
 }
 
 /** Selects the message for {@link get}. */

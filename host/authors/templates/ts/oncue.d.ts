@@ -139,7 +139,10 @@ declare module "oncue:handler/queues@0.1.0" {
   export function browse(queue: string, cursor: string | null, max: number): Page;
   /** Answers the new message's id. */
   export function put(queue: string, content: Content, options?: PutOptions): string;
-  /** Asks and waits, at most `wait` milliseconds, for the answer. */
+  /**
+   * Sends a request and waits at most `wait` milliseconds for the reply. The host ignores the
+   * options `replyTo` and `idempotencyKey`, because it sets both itself.
+   */
   export function request(
     queue: string,
     content: Content,

@@ -1,6 +1,7 @@
 package oncue
 
 import (
+	"errors"
 	"iter"
 	"time"
 
@@ -113,10 +114,18 @@ func Request(queue string, value any, wait time.Duration) (*Message, error) {
 	return RequestWith(queue, value, wait, Options{})
 }
 
-// RequestWith is [Request] with options.
+// RequestWith is [Request] with options. It returns an error if ReplyTo or IdempotencyKey is set,
+// because the host sets both itself.
 func RequestWith(
 	queue string, value any, wait time.Duration, options Options,
 ) (reply *Message, err error) {
+	const reason = ", because the host sets its own; remove it"
+	if options.ReplyTo != "" {
+		return nil, errors.New("a request takes no ReplyTo" + reason)
+	}
+	if options.IdempotencyKey != "" {
+		return nil, errors.New("a request takes no IdempotencyKey" + reason)
+	}
 	body, err := encode(queue, value, &options)
 	if err != nil {
 		return nil, err

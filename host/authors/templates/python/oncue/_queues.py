@@ -81,11 +81,16 @@ def request(
     queue: str, value: object, *, wait: timedelta, **options: Unpack[PutOptions]
 ) -> Message:
     """Puts a request at once, outside the unit of work, and returns the reply. A retry of the
-    handler finds the first attempt's request and reply. The options are those of `put`.
+    handler finds the first attempt's request and reply. The options are those of `put`, except
+    for `reply_to` and `idempotency_key`, which the host sets itself.
 
     Raises:
         Refusal: The put was refused, or no reply arrived within `wait` (at most a minute).
+        TypeError: `reply_to` or `idempotency_key` is set.
     """
+    for name in ("reply_to", "idempotency_key"):
+        if options.get(name) is not None:
+            raise TypeError(f"request takes no {name}, because the host sets its own; remove it")
     content, given = outgoing(value, **options)
     limit = milliseconds(required(wait, timedelta, "wait"), "wait")
     return Message(ask(queues.request, required(queue, str, "queue"), content, given, limit))

@@ -116,13 +116,24 @@ pub fn request(queue: &str, body: impl Body, wait: Duration) -> Result<Received,
     request_with(queue, body, wait, PutOptions::default())
 }
 
-/// Sends a request as [`request`] does, with options.
+/// Sends a request as [`request`] does, with options. Returns a refusal if `reply_to` or
+/// `idempotency_key` is set, because the host sets both itself.
 pub fn request_with(
     queue: &str,
     body: impl Body,
     wait: Duration,
     options: PutOptions,
 ) -> Result<Received, Refusal> {
+    for (name, value) in [
+        ("reply_to", options.reply_to),
+        ("idempotency_key", options.idempotency_key),
+    ] {
+        if value.is_some() {
+            return Err(Refusal::other(format!(
+                "a request takes no {name}, because the host sets its own; remove it"
+            )));
+        }
+    }
     let (content, options) = encode(body, options)?;
     let reply = queues::request(queue, &content, &options, milliseconds(wait))?;
     Ok(Received(reply))
