@@ -48,12 +48,19 @@ impl Catalog {
         let component = entry.key(plugin)?.component;
         let present = self.entries.iter().map(|(name, it)| (name, &it.record));
         let mut removed = present.filter(|(_, it)| it.removed).chain(&self.records);
-        let (owner, record, queue) = removed.find_map(|(owner, record)| {
+        let in_history = removed.find_map(|(owner, record)| {
             let queue = queues.intersection(&record.served).next()?;
             let is_retired = owner != plugin && retired_components(record).contains(&component);
-            is_retired.then_some((owner, record, queue))
-        })?;
-        let (fate, step) = match &record.pin {
+            is_retired.then_some((owner, record.pin.as_ref(), queue))
+        });
+        // After a restore, only the store knows a queue's owner and that plugin's pin.
+        let in_store = queues.iter().find_map(|queue| {
+            let owner = self.owners.get(queue).filter(|owner| *owner != plugin)?;
+            let pin = self.stored_pins.get(owner)?;
+            (pin.instead_of == component).then_some((owner, Some(pin), queue))
+        });
+        let (owner, pin, queue) = in_history.or(in_store)?;
+        let (fate, step) = match pin {
             Some(pin) if pin.instead_of == component && pin.is_open_rollout() => (
                 "still being rolled out",
                 format!("restore plugin \"{owner}\" and promote it"),

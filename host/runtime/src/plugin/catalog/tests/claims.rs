@@ -184,3 +184,25 @@ fn a_queue_does_not_pass_to_a_replaced_or_rolled_back_version() {
         host.check("copy", "quarantined");
     }
 }
+
+#[test]
+fn a_rename_after_a_restore_does_not_undo_a_rollback() {
+    use crate::plugin::archive::Pin;
+
+    const TWO: &str = "two|[queue.q]\n";
+    let mut host = Host::new();
+    let pin = Pin {
+        component: Digest::of(b"one"),
+        instead_of: Digest::of(TWO.as_bytes()),
+        rollout: None,
+    };
+    host.catalog.set_stored_pins([(name("pay"), pin)].into());
+    let queue = QueueName::new("q").expect("a name");
+    let stored = StoredFiles::from([(queue, (name("pay"), "pay.wasm".to_owned()))]);
+    let actions = host.catalog.adopt_files(stored);
+    host.perform(actions);
+    host.files(&[("renamed.wasm", TWO)]);
+    host.work(&[]);
+    host.check("renamed", "quarantined");
+    assert!(host.reason("renamed").contains("rolled back"));
+}
