@@ -243,3 +243,29 @@ fn a_removed_plugins_paused_process_admits_a_redeploy_and_holds_its_queue() {
     run(&host, "resume");
     host.wait_for_plugin("renamed", "ready");
 }
+
+#[test]
+fn a_rename_does_not_drop_state_or_an_operators_settings_without_consent() {
+    for (command, loss) in [
+        ("process alter p batch=2", "an operator's settings"),
+        ("state set p total 12", "key-value state"),
+    ] {
+        let home = Dirs::new();
+        let component = packed(1, "[process.grants]\nput = ['echo.out']\n[queue.p]\n");
+        home.write("p.wasm", &component);
+        let host = home.start();
+        let run = |command: &str| {
+            let (code, _, said) = crate::host::oncue(&host, &Vec::from_iter(command.split(' ')));
+            assert_eq!(code, 0, "{said}");
+        };
+        host.wait_for_plugin("p", "ready");
+        run(command);
+        home.remove("p.wasm");
+        until("the removal", || plugin_view(&host, "p").is_null());
+        home.write("renamed.wasm", &component);
+        let reason = super::quarantined(&host, "renamed");
+        assert!(reason.contains(loss), "{reason}");
+        run("queue alter p process=renamed");
+        host.wait_for_plugin("renamed", "ready");
+    }
+}

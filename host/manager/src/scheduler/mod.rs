@@ -53,6 +53,7 @@ pub(crate) mod store_state;
 mod stranded;
 pub(crate) mod suspects;
 pub mod sweep;
+mod takeover;
 pub(crate) mod targets;
 pub(crate) mod task_ends;
 pub(crate) mod task_table;

@@ -22,6 +22,7 @@ use super::main_loop::Manager;
 use super::overridden_tables;
 use super::overridden_trigger::warn_of_overridden_triggers;
 use super::staged::Staged;
+use super::takeover::refuse_takeover;
 use super::task_table::{ActiveTask, is_outdated};
 use super::upgrade::warn_of_shared_state;
 use crate::contract::error::ApiError;
@@ -328,33 +329,10 @@ fn claimed_queues(
                 code: None,
             });
         }
-        refuse_paused_takeover(catalog, queue, &definition)?;
+        refuse_takeover(catalog, queue, &definition)?;
         claimed.push((queue.clone(), definition));
     }
     Ok(claimed)
-}
-
-/// Fails if `definition` would move `queue` away from a paused process, which would end the pause
-/// for the queue's messages.
-fn refuse_paused_takeover(
-    catalog: &Catalog,
-    queue: &QueueName,
-    definition: &QueueDefinition,
-) -> Result<(), ApiError> {
-    let known = catalog.queues.get(queue);
-    let Some(current) = known.and_then(|entry| entry.attributes.process.as_ref()) else {
-        return Ok(());
-    };
-    let is_paused = catalog.processes.get(current).is_some_and(|it| it.paused);
-    if !is_paused || definition.resolve().process.as_ref() == Some(current) {
-        return Ok(());
-    }
-    let message = format!(
-        "queue \"{queue}\" belongs to process \"{current}\", which is paused, so this plugin does \
-         not take it over. To allow the takeover, run \"oncue resume --process {current}\". The \
-         plugin then starts at the next periodic scan of the plugins directory"
-    );
-    Err(ApiError::new(Code::PluginRefused, message))
 }
 
 /// Fails if a chain of backout queues would form a cycle once all of `queues` are defined.
