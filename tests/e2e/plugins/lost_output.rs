@@ -208,8 +208,11 @@ fn removed_plugins_are_remembered_after_a_restore() {
         std::fs::remove_dir_all(home.data().join("plugins-kept")).expect("removed");
         let host = home.start();
         for (plugin, hint) in [("shows-call", "shows-call.out"), ("p-2", "p.toml")] {
-            let reason = host.wait_for_plugin(plugin, "quarantined")["reason"].to_string();
-            assert!(reason.contains(hint), "{reason}");
+            // The reason can change once the component has been compiled.
+            until(hint, || {
+                let reason = host.wait_for_plugin(plugin, "quarantined")["reason"].to_string();
+                reason.contains(hint)
+            });
         }
         host.stop();
     }

@@ -41,9 +41,9 @@ pub(super) fn refuse_takeover(
         return Ok(());
     };
     let message = format!(
-        "queue \"{queue}\" belongs to process \"{old}\", which {loss}, so this plugin does not take \
-         it over. Restore the name \"{old}\", or allow the takeover with \"{command}\". The plugin \
-         then starts at the next periodic scan of the plugins directory"
+        "queue \"{queue}\" belongs to process \"{old}\", which {loss}, so this plugin does not \
+         take it over. Restore the name \"{old}\", or allow the takeover with \"{command}\". The \
+         plugin then starts at the next periodic scan of the plugins directory"
     );
     Err(ApiError::new(Code::PluginRefused, message))
 }
