@@ -63,6 +63,15 @@ impl DeadLetters<'_> {
         }
     }
 
+    /// Returns whether a queue has a process, or is missing and would get one from a manifest.
+    #[must_use]
+    pub fn expects_handler(self, queue: &QueueName) -> bool {
+        match self.attributes(queue) {
+            Some(attributes) => attributes.process.is_some(),
+            None => self.shared.manifest_backouts.lists(queue),
+        }
+    }
+
     /// Returns the queues whose backout queue is `backout`.
     #[must_use]
     pub fn sources_of(self, backout: &QueueName) -> Vec<QueueName> {

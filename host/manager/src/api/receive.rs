@@ -300,13 +300,6 @@ impl Channels<'_> {
         Ok(self.sender_view(name.clone(), row))
     }
 
-    /// Returns whether another queue manager has ever sent messages here, or if that is unknown.
-    #[must_use]
-    pub fn has_senders(self) -> bool {
-        let names = self.shared.store.state_keys(RECEIVED, None, 1);
-        !names.is_ok_and(|names| names.is_empty())
-    }
-
     pub(super) fn senders(self) -> Result<Vec<SenderView>, ApiError> {
         let (store, mut views) = (self.shared.store.as_ref(), Vec::new());
         let names = store.state_keys(RECEIVED, None, MAX_CHANNELS)?;

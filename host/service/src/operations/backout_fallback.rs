@@ -1,8 +1,8 @@
 //! Keeps the rights `define` and `operate` from revealing failed messages on the dead-letter queue.
 //!
-//! Failed messages fall back to the dead-letter queue if their backout queue is missing or refuses
-//! them, and when they expire there. A caller that may read the dead-letter queue may cause that
-//! only if it may already read those messages, on their queue or on its backout queue.
+//! Messages reach the dead-letter queue in many ways: a backout queue is missing or refuses them, a
+//! channel cannot deliver them, or a handler fails because its output queue refuses a put. A caller
+//! that may read the dead-letter queue can therefore restrict only the queues that it may read.
 
 use oncue_core::code::Code;
 use oncue_core::definition::{Patch as _, QueueAttributes, QueuePatch, Raw};
@@ -41,14 +41,10 @@ fn only_relaxes(before: &QueueAttributes, after: &QueueAttributes) -> bool {
 impl Definitions<'_> {
     /// Fails if deleting `queue` could expose failed messages to a client that may not read them.
     pub(super) fn check_fallback_of_deletion(self, queue: &QueueName) -> Result<()> {
-        // Failed messages with no backout queue go to the dead-letter queue, which the client may
-        // be able to read. The deletion removes this queue's own `backout-queue` setting, and also
-        // affects every queue that uses it as a backout queue.
-        if !self.gains_from_fallback(queue) {
-            return Ok(());
+        match self.gains_from_fallback(queue) {
+            true => Err(self.fallback_refusal(queue)),
+            false => Ok(()),
         }
-        self.check_as_source(queue)?;
-        self.check_as_backout_queue(queue)
     }
 
     /// Fails if setting `attribute` on `queue` could expose failed messages to a client that may
@@ -66,23 +62,11 @@ impl Definitions<'_> {
             return Ok(());
         };
         let after = changed(&before, attribute, value);
-        let lifetime = |it: &QueueAttributes| it.default_expiry.unwrap_or(u64::MAX);
-        // Any other backout queue could be missing or full.
-        let diverts = match &after {
-            Some(it) => {
-                it.backout_queue != before.backout_queue || lifetime(it) < lifetime(&before)
-            }
-            // `check_resets` checks any `default-expiry` that a reset restores.
-            None => attribute == "backout-queue",
-        };
-        if diverts {
-            self.check_as_source(queue)?;
-        }
-        // Most attributes can stall a backout queue's consumers until its messages expire or it
+        // Most attributes can stall a queue's consumers until its messages expire or it
         // fills up, so only the changes that are known to be harmless pass.
         match after.is_some_and(|it| only_relaxes(&before, &it)) {
             true => Ok(()),
-            false => self.check_as_backout_queue(queue),
+            false => Err(self.fallback_refusal(queue)),
         }
     }
 
@@ -91,7 +75,7 @@ impl Definitions<'_> {
     pub(super) fn check_fallback_of_stop(self, queue: &QueueName) -> Result<()> {
         let exists = self.handle().dead_letters().attributes(queue).is_some();
         match exists && self.gains_from_fallback(queue) {
-            true => self.check_as_backout_queue(queue),
+            true => Err(self.fallback_refusal(queue)),
             false => Ok(()),
         }
     }
@@ -101,36 +85,6 @@ impl Definitions<'_> {
     pub(super) fn gains_from_fallback(self, queue: &QueueName) -> bool {
         // The dead-letter queue can have a backout queue of its own.
         !self.may_read(queue) && self.could_read_along(queue, &QueueName::dead_letter())
-    }
-
-    /// Fails if `queue` has a backout queue that the client may not read.
-    ///
-    /// Call this only for a client that may not read `queue` itself.
-    fn check_as_source(self, queue: &QueueName) -> Result<()> {
-        // Changing `queue` could divert its failed messages to the dead-letter queue, where the
-        // client might read them. That is harmless if the client can already read them on the
-        // backout queue, or if they already go to the dead-letter queue.
-        let letters = self.handle().dead_letters();
-        let backout = letters.backout_queue(queue);
-        match backout.filter(|it| letters.attributes(it).is_some()) {
-            Some(backout) if !self.may_read(&backout) => Err(self.fallback_refusal(queue)),
-            _ => Ok(()),
-        }
-    }
-
-    /// Fails if `queue` is the backout queue of any queue that the client may not read. That is
-    /// assumed if other managers can send to `queue`, because its sources there are unknown.
-    ///
-    /// Call this only for a client that may not read `queue` itself.
-    fn check_as_backout_queue(self, queue: &QueueName) -> Result<()> {
-        // Changing a backout queue could divert its sources' failed messages to the dead-letter
-        // queue, where the client might read them.
-        let sources = self.handle().dead_letters().sources_of(queue);
-        let has_remote_sources = self.has_home(queue) || self.handle().channels().has_senders();
-        match !has_remote_sources && sources.iter().all(|source| self.may_read(source)) {
-            true => Ok(()),
-            false => Err(self.fallback_refusal(queue)),
-        }
     }
 
     /// Returns the `not-permitted` error for a client that tries to alter, stop or delete `queue`

@@ -146,8 +146,7 @@ impl Session {
         let declaration = self.handle().declared().declaration(to);
         let has_exchange =
             declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some());
-        let attributes = self.handle().dead_letters().attributes(to);
-        let has_handler = attributes.is_some_and(|it| it.process.is_some());
+        let has_handler = self.handle().dead_letters().expects_handler(to);
         (has_exchange || has_handler || self.is_elsewhere(to)) && self.could_read_elsewhere(queue)
     }
 
@@ -192,9 +191,13 @@ impl Session {
     /// messages go to the dead-letter queue.
     pub(super) fn could_read_refused_dead_letters(&self, to: &Destination) -> bool {
         let (identity, exchanges) = (self.identity(), self.handle().exchanges());
+        let dead_letter = QueueName::dead_letter();
         // Finding the sources visits every queue, which most callers can be spared.
-        let fallbacks = self.backout_chain(&QueueName::dead_letter());
-        let may_read = |at: &QueueName| READING_RIGHTS.iter().any(|it| identity.may_on(*it, at));
+        let fallbacks = self.backout_chain(&dead_letter);
+        let may_read = |at: &QueueName| {
+            READING_RIGHTS.iter().any(|it| identity.may_on(*it, at))
+                || self.could_read_past(&dead_letter, at)
+        };
         let gains = |source: &QueueName| self.definitions().gains_from_fallback(source);
         fallbacks.iter().any(may_read) && exchanges.dead_letter_sources(to).iter().any(gains)
     }

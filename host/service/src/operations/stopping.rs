@@ -130,7 +130,7 @@ impl Session {
     /// Fails if moving the messages of a transmission queue to the dead-letter queue would expose
     /// them to a client that may not read them.
     pub(super) fn check_set_aside(&self, queue: &QueueName) -> Result<()> {
-        match !self.may_receive_on(queue) && self.may_receive_on(&QueueName::dead_letter()) {
+        match self.definitions().gains_from_fallback(queue) {
             true => Err(self.stop_refusal(queue)),
             false => Ok(()),
         }
