@@ -112,7 +112,7 @@ impl Manager {
             ),
             Command::Plugin(update, answer) => answering(self.plugin_changed(*update, now), answer),
             Command::PluginsRead(answer) => {
-                self.plugins_read();
+                self.plugins_read(now);
                 return reply(answer, ());
             }
             Command::FileFault(alarm, fault, answer) => {

@@ -16,7 +16,7 @@ use super::context::Context;
 use super::declared::conflicts::{adoption_fault, attribute_faults};
 use super::declared::warnings::{handler_warnings, retry_order_warning};
 use super::definitions::processes::stage_process_removal;
-use super::exchanges::{check_subscriptions, with_manifest_routing};
+use super::exchanges::{check_all_subscriptions, check_subscriptions, with_manifest_routing};
 use super::lost_settings::{lost_settings, refuse_lost_manifest};
 use super::main_loop::Manager;
 use super::overridden_tables;
@@ -70,9 +70,13 @@ impl Manager {
         let manifest = update.definitions.as_ref();
         self.schedules.stopped.set_manifest(&name, manifest);
         self.shared.manifest_backouts.set(&name, manifest);
-        self.cx.catalog.plugins.insert(name.clone(), update);
+        let replaced = self.cx.catalog.plugins.insert(name.clone(), update);
         check_plugin_alarm(&mut self.cx, &name, now);
         check_subscriptions(&mut self.cx, &name, now);
+        if replaced.is_none() && !self.cx.catalog.plugins_awaited {
+            // Another plugin's alarm may report this plugin as removed.
+            check_all_subscriptions(&mut self.cx, Some(&name), now);
+        }
         self.refresh_components();
         let Context { tasks, catalog, .. } = &self.cx;
         tasks.stop_where(|task| is_outdated(catalog, task));
@@ -112,6 +116,7 @@ impl Manager {
             emit_plugin_event(&manager.shared, &update, now);
             check_plugin_alarm(&mut manager.cx, &update.name, now);
             check_subscriptions(&mut manager.cx, &update.name, now);
+            check_all_subscriptions(&mut manager.cx, None, now);
             manager.refresh_components();
             manager.cx.tasks.stop_where(|task| {
                 task.process == process || is_outdated(&manager.cx.catalog, task)
@@ -122,8 +127,9 @@ impl Manager {
 
     /// Records that the first scan of the plugins directory has finished. From now on, a plugin
     /// that has not been found is treated as missing instead of still loading.
-    pub(super) fn plugins_read(&mut self) {
+    pub(super) fn plugins_read(&mut self, now: Timestamp) {
         if std::mem::take(&mut self.cx.catalog.plugins_awaited) {
+            check_all_subscriptions(&mut self.cx, None, now);
             self.refresh_components();
         }
     }

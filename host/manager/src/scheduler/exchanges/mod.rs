@@ -7,10 +7,11 @@ mod rows;
 use oncue_core::exchange::{Destination, Plan};
 use oncue_core::names::{PluginName, QueueName};
 
-use self::manifests::{check_all_subscriptions, subscribe_new_queues, subscribe_waiting};
 pub(super) use self::manifests::{
-    check_subscriptions, routing_addition, routing_loss, with_manifest_routing,
+    check_all_subscriptions, check_subscriptions, routing_addition, routing_loss,
+    with_manifest_routing,
 };
+use self::manifests::{subscribe_new_queues, subscribe_waiting};
 pub(super) use self::rows::recover_exchanges;
 use super::context::Context;
 use super::staged::{CommandQueue, Staged};

@@ -5,6 +5,7 @@ use oncue_core::definition::Pattern;
 use oncue_core::exchange::{ExchangeDefinition, ExchangeKind};
 use oncue_core::outcome::CallEnd;
 use oncue_manager::contract::declared::DeleteIf;
+use oncue_manager::contract::plugin::PluginState;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::routing::{ExchangeAttributes, RoutingChange};
 use oncue_manager::contract::status::HostEvent;
@@ -109,6 +110,41 @@ fn a_manifest_subscribes_only_while_the_exchange_admits_its_plugin() {
     load(rig, "order.paid");
     admit(rig, "shipping");
     assert_eq!(state(rig), ("manual".to_owned(), true));
+}
+
+#[test]
+fn a_removed_plugins_routing_raises_an_alarm_until_it_matches_the_new_manifest() {
+    let rig = &mut Rig::new();
+    let topic = ExchangeDefinition::new(ExchangeKind::Topic);
+    let patterns = |text: &str| vec![Pattern::new(text).expect("a pattern")];
+    let load = |rig: &mut Rig, name: &str, subscribers: &str, key: &str| {
+        let mut plugin = update(name, ready(name, "1"), &[], &[("in", &[])]);
+        let routing = &mut plugin.definitions.as_mut().expect("a manifest").routing;
+        let attributes = ExchangeAttributes {
+            definition: topic.clone(),
+            subscribers: patterns(subscribers),
+        };
+        routing.exchanges.push((exchange("orders"), attributes));
+        routing.bindings.push(binding("orders", "in", key));
+        rig.update(plugin).expect("the plugin loads");
+    };
+    load(rig, "billing", "b*", "old");
+    let removed = update("billing", PluginState::Removed, &[], &[]);
+    rig.update(removed).expect("the plugin is removed");
+    load(rig, "billing2", "billing*", "new");
+    let detail = rig.alarm("binding-missing").expect("an alarm").detail;
+    assert!(
+        detail.contains("orders --subscribers 'billing*'"),
+        "{detail}"
+    );
+    assert!(detail.contains("unbind orders in --key=old"), "{detail}");
+
+    let define = RoutingChange::Define(exchange("orders"), topic, patterns("billing*"));
+    assert_eq!(change(rig, define), Ok(true));
+    assert!(rig.alarm("binding-missing").is_some());
+    let unbind = RoutingChange::Unbind(binding("orders", "in", "old"));
+    assert_eq!(change(rig, unbind), Ok(true));
+    assert!(rig.alarm("binding-missing").is_none());
 }
 
 #[test]
