@@ -270,5 +270,14 @@ fn a_rename_does_not_drop_state_or_an_operators_settings_without_consent() {
         assert!(reason.contains(loss), "{reason}");
         run("queue alter p process=renamed");
         host.wait_for_plugin("renamed", "ready");
+        // The consent must not keep the queue with a plugin that gives it up.
+        home.write("renamed.toml", "[queue.other]\n");
+        until("the release", || {
+            host.queue("p")["attributes"]["process"] == ""
+        });
+        run("pause --process renamed");
+        home.write("third.toml", "[queue.p]\n");
+        home.write("third.wasm", version(2));
+        assert!(super::quarantined(&host, "third").contains("is paused"));
     }
 }

@@ -19,6 +19,7 @@ use oncue_core::trigger::process::HostState;
 use oncue_core::trigger::{Facts, HoldReason};
 
 use super::rollouts::Rollouts;
+use super::takeover::FormerProcesses;
 use crate::contract::error::ApiError;
 use crate::contract::plugin::PluginUpdate;
 use crate::queues::ManagerState;
@@ -37,6 +38,7 @@ pub(crate) struct Catalog {
     /// Whether the first scan of the plugins directory is still pending. Until it finishes, a
     /// component that is not found counts as compiling rather than missing.
     pub(super) plugins_awaited: bool,
+    pub(super) former_processes: FormerProcesses,
     /// Whether the host was just upgraded from version 0.1.0.
     pub(super) is_upgraded: bool,
     /// The queues that an operator's command is currently changing. Until the change is durable,
@@ -65,6 +67,7 @@ impl Catalog {
             plugins: BTreeMap::new(),
             rollouts,
             plugins_awaited,
+            former_processes: FormerProcesses::default(),
             is_upgraded: false,
             frozen: BTreeSet::new(),
         }

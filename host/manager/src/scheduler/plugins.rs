@@ -22,7 +22,7 @@ use super::main_loop::Manager;
 use super::overridden_tables;
 use super::overridden_trigger::warn_of_overridden_triggers;
 use super::staged::Staged;
-use super::takeover::refuse_takeover;
+use super::takeover::{end_consent, record_released, refuse_takeover};
 use super::task_table::{ActiveTask, is_outdated};
 use super::upgrade::warn_of_shared_state;
 use crate::contract::error::ApiError;
@@ -158,6 +158,7 @@ impl Manager {
             processes.push((process.clone(), definition));
         }
         let mut queues = left_out(catalog, process, definitions);
+        let released = Vec::from_iter(queues.iter().map(|(name, _)| name.clone()));
         queues.extend(claimed);
         refuse_lost_manifest(&self.cx, &update.name, definitions, &processes, &queues)?;
         refuse_backout_cycles(catalog, &queues)?;
@@ -165,7 +166,9 @@ impl Manager {
         warnings.extend(overridden_tables::of_all(&processes, &queues));
         let plugin = update.name.clone();
         let staged = self.stage_definitions(processes, queues, now);
-        let staged = staged.after(move |_, _| {
+        let former = process.clone();
+        let staged = staged.after(move |manager, _| {
+            record_released(&mut manager.cx.catalog, released, &former);
             for warning in warnings {
                 tracing::warn!(%plugin, "{warning}");
             }
@@ -336,6 +339,7 @@ fn claimed_queues(
             });
         }
         refuse_takeover(catalog, queue, &definition)?;
+        end_consent(catalog, queue, &mut definition);
         claimed.push((queue.clone(), definition));
     }
     Ok(claimed)
