@@ -1,10 +1,12 @@
 // Replaces the engine's date parser, which reads the offset in "03:04:05-0500" as a year.
+// Also corrects the setters, which keep the old date if an argument is not finite.
 
 import { scheduler } from "../../loop.js";
 import { parseDate } from "./parser.ts";
 
 const NativeDate = Date;
 const nativeParse = Date.parse;
+const nativeSetTime = Date.prototype.setTime;
 
 /** Matches the usual timestamps of JSON, which the engine parses correctly and much faster. */
 const CANONICAL =
@@ -32,6 +34,24 @@ function ParsingDate(...parts: unknown[]): unknown {
     parts[0] = typeof value === "string" ? parse(value) : value;
   }
   return Reflect.construct(NativeDate, parts, new.target);
+}
+
+/** Wraps a setter so that the date becomes invalid whenever the setter returns NaN. */
+function correctSetter(name: string): void {
+  const native = Reflect.get(NativeDate.prototype, name);
+  // Like the native setter, a method has the name of its key and is not a constructor.
+  const methods = {
+    [name](this: Date, ...parts: unknown[]): number {
+      const time = Reflect.apply(native, this, parts) as number;
+      return Number.isNaN(time) ? nativeSetTime.call(this, NaN) : time;
+    },
+  };
+  Object.defineProperty(methods[name], "length", { value: native.length });
+  Object.assign(NativeDate.prototype, methods);
+}
+
+for (const name of Object.getOwnPropertyNames(NativeDate.prototype)) {
+  if (name.startsWith("set") && name !== "setTime") correctSetter(name);
 }
 
 NativeDate.parse = parse;
