@@ -356,7 +356,7 @@ async fn removing_a_backout_queue_reveals_no_failed_messages() {
         definer("definer", &[]),
     ];
     let (guarded, admin, made) = Guarded::with(&tokens).await;
-    for (token, status) in made.iter().zip([403, 200, 200, 200]) {
+    for (token, status) in made.iter().zip([403, 200, 403, 200]) {
         for none in [json!(""), Value::Null] {
             let body = json!({"backout-queue": "b"});
             let answer = guarded.json(&admin, "PATCH", "/v1/queues/a", body).await;
@@ -396,7 +396,7 @@ async fn a_definer_cannot_make_failed_messages_fall_back_to_the_dead_letter_queu
         (backout, json!({"put": "disabled"}), 403),
         (backout, json!({"max-depth": 1}), 403),
         (source, to_b, 200),
-        (source, json!({"max-depth": 1}), 200),
+        (source, json!({"max-depth": 1}), 403),
         (backout, json!({"max-depth": 2_000_000}), 200),
     ] {
         guarded.json(&made[0], "PATCH", path, body).await.is(status);
@@ -406,11 +406,8 @@ async fn a_definer_cannot_make_failed_messages_fall_back_to_the_dead_letter_queu
         answer.problem(403, "not-permitted");
     }
     guarded.call(&made[1], "DELETE", source).await.is(204);
-    let body = json!({"backout-queue": "b"});
-    guarded.json(&admin, "PUT", source, body).await.is(201);
-    guarded.call(&made[1], "DELETE", backout).await.is(204);
-    // Without its backout queue, the source already sends failures to the dead-letter queue.
-    guarded.call(&made[0], "DELETE", source).await.is(204);
+    // A handler or a channel could also fail to put to a queue that has no known sources.
+    guarded.call(&made[1], "DELETE", backout).await.is(403);
 }
 
 #[tokio::test]

@@ -83,7 +83,7 @@ async fn a_definer_cannot_make_a_destination_refuse_dead_letters() {
     });
     let grants = [
         definer(&[DEAD_LETTER], &[]),
-        definer(&[DEAD_LETTER, "one", "two"], &[]),
+        definer(&[DEAD_LETTER, "named", "bound", "one", "two"], &[]),
         definer(&["b"], &[]),
     ];
     let (guarded, made) = start(set, grants).await;
@@ -101,11 +101,11 @@ async fn a_definer_cannot_make_a_destination_refuse_dead_letters() {
         let path = format!("/v1/exchanges/{name}?force=true");
         guarded.call(&made[0], "DELETE", &path).await.is(403);
     }
-    // No dead letters are routed to this queue.
+    // No dead letters are routed to this queue, but a handler that puts to it would fail.
     let answer = guarded
         .json(&made[0], "PATCH", "/v1/queues/a", disable())
         .await;
-    answer.is(200);
+    answer.is(403);
 }
 
 #[tokio::test]
@@ -282,7 +282,7 @@ async fn start_with_backout_queue() -> (Guarded, Vec<String>) {
     };
     let grants = [
         operator(&[DEAD_LETTER]),
-        operator(&[DEAD_LETTER, "cards"]),
+        operator(&[DEAD_LETTER, "cards", "failed"]),
         operator(&["b"]),
     ];
     start(set, grants).await
@@ -322,7 +322,7 @@ async fn stopping_a_backout_queue_reveals_no_failed_messages() {
     for (action, statuses) in [
         ("failed/pause", [403, 200, 200]),
         ("failed/resume", [200, 200, 200]),
-        ("cards/pause", [200, 200, 200]),
+        ("cards/pause", [403, 200, 200]),
     ] {
         let path = format!("/v1/queues/{action}");
         for (token, status) in made.iter().zip(statuses) {
@@ -378,7 +378,7 @@ async fn stopping_deliveries_reveals_no_dead_letters() {
         ("/v1/queues/near", [403, 403, 200, 200]),
         ("/v1/queues/far", [200, 403, 200, 200]),
         ("/v1/queues/b", [200, 403, 200, 200]),
-        ("/v1/queues/plain", [200, 200, 200, 200]),
+        ("/v1/queues/plain", [200, 403, 200, 200]),
         ("/v1", [403, 403, 200, 200]),
     ] {
         for (token, status) in made.iter().zip(statuses) {
