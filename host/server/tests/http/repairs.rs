@@ -277,7 +277,8 @@ async fn resend_and_remove_does_both_or_neither() {
 
     let got = server.post(&format!("{DEAD}/get")).await.is(200);
     server.post(&path).await.problem(409, "message-in-use");
-    let release = format!("/v1/leases/{}/nack?delay=0s", got.header("oncue-lease"));
+    // When a retry delay ends, the scheduler briefly locks the message. This one never ends.
+    let release = format!("/v1/leases/{}/nack?delay=1h", got.header("oncue-lease"));
     server.post(&release).await.is(204);
 
     server.post(&path).await.is(201);
