@@ -1,16 +1,15 @@
 //! Changes exchanges and bindings. Each change is planned, written, and then applied to the table
 //! that publishers read. A binding to a non-durable queue usually needs no write.
 
+mod alarm;
 mod manifests;
 mod rows;
 
 use oncue_core::exchange::{Destination, Plan};
 use oncue_core::names::{PluginName, QueueName};
 
-pub(super) use self::manifests::{
-    check_all_subscriptions, check_subscriptions, routing_addition, routing_loss,
-    with_manifest_routing,
-};
+pub(super) use self::alarm::{check_all_subscriptions, check_subscriptions};
+pub(super) use self::manifests::{routing_addition, routing_loss, with_manifest_routing};
 use self::manifests::{subscribe_new_queues, subscribe_waiting};
 pub(super) use self::rows::recover_exchanges;
 use super::context::Context;
