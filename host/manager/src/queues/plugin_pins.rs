@@ -43,6 +43,11 @@ impl PluginRows {
         self.0.lock().stored.clone()
     }
 
+    pub(crate) fn contains(&self, plugin: &str) -> bool {
+        let pins = self.0.lock();
+        pins.stored.keys().any(|it| it.as_str() == plugin)
+    }
+
     pub(crate) fn set(&self, plugin: &PluginName, pin: Option<Bytes>) {
         let mut pins = self.0.lock();
         if pins.stored.get(plugin) != pin.as_ref() || pins.unsaved.contains_key(plugin) {

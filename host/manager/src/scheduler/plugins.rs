@@ -16,13 +16,15 @@ use super::context::Context;
 use super::declared::conflicts::{adoption_fault, attribute_faults};
 use super::declared::warnings::{handler_warnings, retry_order_warning};
 use super::definitions::processes::stage_process_removal;
-use super::exchanges::{check_all_subscriptions, check_subscriptions, with_manifest_routing};
+use super::exchanges::{
+    check_all_subscriptions, check_subscriptions, stage_waiting_bindings, with_manifest_routing,
+};
 use super::lost_settings::{lost_settings, refuse_lost_manifest};
 use super::main_loop::Manager;
 use super::overridden_tables;
 use super::overridden_trigger::warn_of_overridden_triggers;
 use super::staged::Staged;
-use super::takeover::{end_consent, record_released, refuse_takeover};
+use super::takeover::{end_consent, refuse_takeover, with_former_processes};
 use super::task_table::{ActiveTask, is_outdated};
 use super::upgrade::warn_of_shared_state;
 use crate::contract::error::ApiError;
@@ -157,6 +159,13 @@ impl Manager {
             self.machines.check_capacity(process, &definition)?;
             processes.push((process.clone(), definition));
         }
+        if let Err(refusal) =
+            (claimed.iter()).try_for_each(|it| refuse_takeover(catalog, &it.0, &it.1))
+        {
+            let staged = stage_waiting_bindings(&self.cx, &update.name, definitions);
+            return Ok(staged.then(|_, _| Err(refusal)));
+        }
+        let listed = Vec::from_iter(claimed.iter().map(|(name, _)| name.clone()));
         let mut queues = left_out(catalog, process, definitions);
         let released = Vec::from_iter(queues.iter().map(|(name, _)| name.clone()));
         queues.extend(claimed);
@@ -166,9 +175,8 @@ impl Manager {
         warnings.extend(overridden_tables::of_all(&processes, &queues));
         let plugin = update.name.clone();
         let staged = self.stage_definitions(processes, queues, now);
-        let former = process.clone();
-        let staged = staged.after(move |manager, _| {
-            record_released(&mut manager.cx.catalog, released, &former);
+        let staged = with_former_processes(&self.cx.catalog, staged, process, released, &listed);
+        let staged = staged.after(move |_, _| {
             for warning in warnings {
                 tracing::warn!(%plugin, "{warning}");
             }
@@ -338,7 +346,6 @@ fn claimed_queues(
                 code: None,
             });
         }
-        refuse_takeover(catalog, queue, &definition)?;
         end_consent(catalog, queue, &mut definition);
         claimed.push((queue.clone(), definition));
     }

@@ -25,6 +25,7 @@ use super::rows::{
     marked_as_placeholder, read, row,
 };
 use super::staged::Staged;
+use super::takeover::FormerProcesses;
 use super::upgrade::notice_upgrade;
 use crate::contract::error::ApiError;
 use crate::queues::QueueState;
@@ -53,6 +54,7 @@ impl Manager {
         let stale_bindings = recover_exchanges(&self.shared, recovered)?;
         recover_databases(&mut self.cx, recovered)?;
         self.machines.recover(recovered)?;
+        self.cx.catalog.former_processes = FormerProcesses::recover(recovered)?;
         self.shared.plugin_pins.recover(recovered);
         self.shared.removed_plugins.recover(recovered);
         self.shared.recover_expiring_plugins()?;

@@ -10,7 +10,7 @@ use oncue_core::exchange::{Binding, Creator, Destination, ExchangeTable, Plan};
 use oncue_core::names::PluginName;
 
 use super::stage_edits;
-use crate::contract::plugin::{PluginRouting, PluginUpdate};
+use crate::contract::plugin::{PluginDefinitions, PluginRouting, PluginUpdate};
 use crate::contract::routing::RoutingChange;
 use crate::queues::ManagerState;
 use crate::scheduler::context::Context;
@@ -51,6 +51,28 @@ pub(crate) fn with_manifest_routing(
     }
     subscribe_waiting(cx, &mut plan, Some(plugin));
     stage_edits(cx, staged, plan, Some(plugin.clone()))
+}
+
+/// Prepares the commit for a manifest that waits for consent to a takeover. It adds only the
+/// bindings of those queues that another manifest has given up, because that removed their bindings
+/// and the queues would miss messages until an operator acts.
+pub(crate) fn stage_waiting_bindings(
+    cx: &Context,
+    plugin: &PluginName,
+    manifest: &PluginDefinitions,
+) -> Staged<()> {
+    let table = cx.shared.exchanges.read();
+    let mut plan = Plan::new(&table);
+    for binding in &manifest.routing.bindings {
+        if let Destination::Queue(queue) = &binding.destination
+            && cx.catalog.former_processes.contains(queue)
+            && manifest.queues.iter().any(|(name, _)| name == queue)
+            && table.binding(binding).is_none()
+        {
+            subscribe(&cx.shared, &mut plan, plugin, binding);
+        }
+    }
+    stage_edits(cx, Staged::nothing(), plan, Some(plugin.clone()))
 }
 
 /// Describes one of the plugin's exchanges that applying `routing` would change, or one of its

@@ -9,7 +9,9 @@ use oncue_core::exchange::{Destination, Plan};
 use oncue_core::names::{PluginName, QueueName};
 
 pub(super) use self::alarm::{check_all_subscriptions, check_subscriptions};
-pub(super) use self::manifests::{routing_addition, routing_loss, with_manifest_routing};
+pub(super) use self::manifests::{
+    routing_addition, routing_loss, stage_waiting_bindings, with_manifest_routing,
+};
 use self::manifests::{subscribe_new_queues, subscribe_waiting};
 pub(super) use self::rows::recover_exchanges;
 use super::context::Context;

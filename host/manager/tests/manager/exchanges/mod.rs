@@ -4,6 +4,7 @@ mod alternates;
 mod handlers;
 mod publisher;
 mod restarts;
+mod takeovers;
 
 use oncue_core::amqp::{FieldTable, FieldValue, Properties, Publication, TableRef};
 use oncue_core::code::Code;
