@@ -482,6 +482,24 @@ async fn pausing_a_process_or_draining_a_machine_reveals_no_dead_letters() {
 }
 
 #[tokio::test]
+async fn a_reader_of_dead_letters_pauses_the_host_only_if_it_may_read_every_queue() {
+    let operator = |browse: &[&str]| Grants {
+        operate: patterns(&["*"]),
+        browse: patterns(browse),
+        ..Grants::default()
+    };
+    let grants = [
+        operator(&[DEAD_LETTER]),
+        operator(&["*", "oncue.*"]),
+        operator(&[]),
+    ];
+    let (guarded, made) = start(json!({"queue": {"pay": {}}}), grants).await;
+    for (token, status) in made.iter().zip([403, 200, 200]) {
+        guarded.call(token, "POST", "/v1/pause").await.is(status);
+    }
+}
+
+#[tokio::test]
 async fn stopping_a_channel_or_setting_its_messages_aside_reveals_no_messages() {
     let (guarded, admin, made) = with_operators(DEAD_LETTER, "to.berlin").await;
     let (narrow, reader) = (&made[0], &made[1]);

@@ -152,11 +152,14 @@ impl Session {
         if self.identity().role.gives(Right::Browse) {
             return Ok(());
         }
-        // Calling `check_queue_stop` for each queue would take quadratic time. Every route starts
-        // at a dead-letter exchange or a backout queue, so it is enough to check those.
+        // Calling `check_queue_stop` for each queue would take quadratic time. Every route leads to
+        // the dead-letter queue, or starts at a dead-letter exchange or a backout queue.
         let (declared, letters) = (self.handle().declared(), self.handle().dead_letters());
         for flow in self.handle().queues().flows() {
             let queue = &flow.queue;
+            if self.definitions().gains_from_fallback(queue) {
+                return Err(self.stop_refusal(queue));
+            }
             if self.may_receive_on(queue) {
                 continue;
             }
