@@ -269,6 +269,12 @@ impl<'a> Arrivals<'a> {
             put.key = None;
             return Ok(());
         }
+        let is_backout = put.dead_letter.is_some() && !is_relayed;
+        if is_backout && !route.queue.keeps_dead_letters() {
+            // The sender cannot know that this backout queue deletes messages.
+            (put.queue, put.due, put.key) = (QueueName::dead_letter(), None, None);
+            return Ok(());
+        }
         if let Some(faults) = faults {
             let why = format!("the message is not valid: {faults}");
             return Err(ApiError::new(Code::InvalidMessage, why).into());

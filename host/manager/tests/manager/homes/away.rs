@@ -1,5 +1,6 @@
 //! A queue as managers have it that are not its home.
 
+use oncue_core::declared::ArgumentValue::Integer;
 use oncue_core::outcome::CallEnd;
 use oncue_manager::contract::home::MoveOrder;
 use oncue_manager::contract::port::PutOptions;
@@ -84,6 +85,23 @@ fn what_is_backed_out_to_a_queue_goes_to_its_home_with_its_record() {
     net.run(3);
     let record = net.at[A].browse("q").remove(0).message.dead_letter.unwrap();
     assert_eq!((record.queue.as_str(), net.at[B].depth("q")), ("in@b", 0));
+}
+
+#[test]
+fn a_backout_queue_that_drops_messages_gets_no_dead_letter_from_another_manager() {
+    let mut net = Net::new();
+    crate::declared::declare(&mut net.at[A], "short", &[("x-max-length", Integer(1))]);
+    net.at[B].define("short", &[("home", "a")]);
+    let attributes = [("backout-queue", "short"), ("backout-threshold", "1")];
+    net.at[B].plugin("p", &[], &[("in", &attributes)]);
+    for body in ["1", "2"] {
+        net.at[B].put("in", body);
+    }
+    net.at[B].run(|_| retry());
+    net.until(|net| net.at[A].depth(DEAD) == 2);
+    assert_eq!(net.at[A].bodies(DEAD), ["1", "2"]);
+    let record = net.at[A].browse(DEAD).remove(0).message.dead_letter;
+    assert_eq!(record.unwrap().queue.as_str(), "in@b");
 }
 
 #[test]
