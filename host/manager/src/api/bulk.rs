@@ -455,6 +455,15 @@ impl<'a> BulkUnit<'a> {
             let mut unit = settlement(held.owner, settles.iter().map(settle).collect());
             unit.puts = puts;
             unit.adopted = keys.adopted;
+            let can_expire = |(message, disposition): &(Message, Disposition)| {
+                matches!(disposition, Disposition::Move { .. }) && message.header.expires.is_some()
+            };
+            if settles.iter().any(can_expire)
+                || unit.puts.iter().any(|it| it.header.expires.is_some())
+            {
+                unit.records
+                    .push(shared.failing.redriven.record(shared.now()));
+            }
             for (message, disposition) in &settles {
                 if matches!(disposition, Disposition::Remove) {
                     let deletion = deletion_if_marked(&*shared.store, message.header.id)?;

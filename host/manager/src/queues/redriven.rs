@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use oncue_core::message::{Header, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{RecordChange, RecordKind};
+use oncue_store::Recovered;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -22,13 +24,17 @@ pub(crate) const RESENT_FROM: &str = "oncue-resent-from";
 /// come from an outdated definition.
 pub(crate) const REPORT_EXPIRY: &str = "oncue-report-expiry";
 
+/// The host record that holds the ranges as of the latest redrive.
+const ROW: &str = "redriven";
+
 /// The maximum number of queues that have a range. The range that expires first makes room.
 const MAX_QUEUES: usize = 1_000;
 
 /// How long a range is kept after its last expiry time, because the scheduler may be late.
 const KEPT_FOR: Millis = 3_600_000;
 
-/// The range of a queue's redriven messages that can expire. It is stored in the checkpoint.
+/// The range of a queue's redriven messages that can expire. It is stored with each redrive, and
+/// in the checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RedrivenRange {
     first: Sequence,
@@ -75,11 +81,15 @@ impl Redriven {
             return;
         };
         let (first, last) = (header.id.sequence, header.id.sequence);
+        self.widen(queue, RedrivenRange { first, last, until }, now);
+    }
+
+    fn widen(&self, queue: &QueueName, added: RedrivenRange, now: Timestamp) {
         let mut ranges = self.0.lock();
         if let Some(range) = ranges.get_mut(queue).filter(|range| range.is_live(now)) {
-            range.first = range.first.min(first);
-            range.last = range.last.max(last);
-            range.until = range.until.max(until);
+            range.first = range.first.min(added.first);
+            range.last = range.last.max(added.last);
+            range.until = range.until.max(added.until);
             return;
         }
         ranges.retain(|_, range| range.is_live(now));
@@ -89,7 +99,7 @@ impl Redriven {
                 ranges.remove(&name);
             }
         }
-        ranges.insert(queue.clone(), RedrivenRange { first, last, until });
+        ranges.insert(queue.clone(), added);
     }
 
     /// Returns whether a message on `queue` was resent, or may have been redriven.
@@ -108,6 +118,30 @@ impl Redriven {
 
     pub(crate) fn restore(&self, saved: BTreeMap<QueueName, RedrivenRange>) {
         *self.0.lock() = saved;
+    }
+
+    /// Returns the record that saves the ranges in a redrive's own commit, because a crash or a
+    /// backup can come before the next checkpoint.
+    pub(crate) fn record(&self, now: Timestamp) -> RecordChange {
+        let json = serde_json::to_vec(&self.snapshot(now)).expect("ranges are plain data");
+        RecordChange {
+            kind: RecordKind::Host,
+            name: ROW.to_owned(),
+            value: Some(json.into()),
+        }
+    }
+
+    /// Widens the ranges by those that [`Self::record`] saved. Call this after [`Self::restore`].
+    pub(crate) fn recover(&self, recovered: &Recovered, now: Timestamp) {
+        let mut records = recovered.records.iter();
+        let record = records.find(|(kind, name, _)| *kind == RecordKind::Host && name == ROW);
+        let saved: Option<BTreeMap<QueueName, RedrivenRange>> =
+            record.and_then(|(_, _, json)| serde_json::from_slice(json).ok());
+        for (queue, range) in saved.into_iter().flatten() {
+            if range.is_live(now) {
+                self.widen(&queue, range, now);
+            }
+        }
     }
 }
 

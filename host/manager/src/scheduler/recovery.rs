@@ -57,6 +57,7 @@ impl Manager {
         self.cx.catalog.former_processes = FormerProcesses::recover(recovered)?;
         self.shared.plugin_pins.recover(recovered);
         self.shared.removed_plugins.recover(recovered);
+        (self.shared.failing.redriven).recover(recovered, self.shared.now());
         self.shared.recover_expiring_plugins()?;
         notice_upgrade(&mut self.cx.catalog, recovered);
         self.refresh_components();
