@@ -304,6 +304,13 @@ alarms! {
         "compare the versions with oncue plugin show {name}, then end the rollout with oncue \
          plugin promote {name} or oncue plugin rollback {name}. If the new version gets no \
          messages, its share may select none of a few groups; raise rollout.share";
+    /// Within the last hour, a retried handler may have sent a request twice, or received the reply
+    /// to a request with other content.
+    RequestInDoubt = "request-in-doubt",
+        "find the messages in the host's log, and reconcile each with the service that received \
+         its requests. Make the handler of queue {name} send the same persistent requests in every \
+         attempt, without timestamps or random values. This alarm clears an hour after the last \
+         such request";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -375,6 +382,7 @@ impl Alarm {
             | Self::ScheduleStopped
             | Self::RestartLoop
             | Self::RolloutStalled
+            | Self::RequestInDoubt
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

@@ -134,6 +134,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "schedule-stopped",
             "restart-loop",
             "rollout-stalled",
+            "request-in-doubt",
         ]
     );
     for alarm in Alarm::ALL {

@@ -1,5 +1,6 @@
 //! Failed attempts and dead letters by queue. A queue on which nothing failed has no entry.
 
+mod doubtful_requests;
 mod last_errors;
 mod repeated_deferrals;
 
@@ -54,6 +55,7 @@ pub(crate) struct FailingQueues {
     dead_letters: Mutex<BTreeMap<QueueName, BTreeMap<QueueName, FailuresView>>>,
     pub(crate) new_dead_letters: super::dead_letters::NewDeadLetters,
     pub(crate) redriven: super::redriven::Redriven,
+    pub(crate) doubtful_requests: doubtful_requests::DoubtfulRequests,
     pub(crate) last_errors: last_errors::LastErrors,
     pub(crate) repeated_deferrals: repeated_deferrals::RepeatedDeferrals,
     /// The state that decides when each queue's dead letters must be counted again.

@@ -66,6 +66,9 @@ pub(crate) struct SavedLosses {
     /// The redriven messages whose expiry would be a loss.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     redriven: BTreeMap<QueueName, RedrivenRange>,
+    /// The queues whose handlers made a doubtful request, each with the time of the latest one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    requests: BTreeMap<QueueName, Timestamp>,
 }
 
 impl SavedLosses {
@@ -222,6 +225,7 @@ pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLos
     cx.shared.declared.losses.restore(saved.queues.clone());
     cx.shared.alternate_losses.restore(saved.exchanges.clone());
     cx.shared.failing.redriven.restore(saved.redriven.clone());
+    (cx.shared.failing.doubtful_requests).restore(saved.requests.clone());
     cx.losses = RecentLosses {
         expiries: saved.expiries.clone(),
         missed: saved.missed.clone(),
@@ -248,6 +252,7 @@ pub(super) fn save(cx: &mut Context, now: Timestamp) -> SavedLosses {
         databases: losses.databases.clone(),
         late_puts: losses.late_puts.clone(),
         redriven: cx.shared.failing.redriven.snapshot(now),
+        requests: cx.shared.failing.doubtful_requests.snapshot(),
     };
     losses.saved.clone()
 }
@@ -261,7 +266,9 @@ pub(super) fn has_unsaved(cx: &Context) -> bool {
     let queues = cx.shared.declared.losses.snapshot();
     let exchanges = cx.shared.alternate_losses.snapshot();
     let expiries = expiries_with_alarm(cx);
+    let requests = cx.shared.failing.doubtful_requests.snapshot();
     is_ahead(&queues, &saved.queues, |it| it.2)
+        || is_ahead(&requests, &saved.requests, |it| *it)
         || cx.shared.failing.redriven.snapshot(cx.shared.now()) != saved.redriven
         || is_ahead(&exchanges, &saved.exchanges, |it| *it)
         || is_ahead(&expiries, &cx.losses.saved_with_alarm, |it| *it)

@@ -14,7 +14,7 @@ pub(crate) struct SentRequest {
     pub(super) position: u32,
     /// A truncated hash of the destination queue's name.
     pub(super) queue: [u8; 6],
-    /// A hash of the request's content, and of the messages that the handler had fetched.
+    /// A hash of the request's content.
     pub(super) fingerprint: [u8; 6],
     /// Whether the host refused the request, for example because its queue was full.
     pub(super) is_refused: bool,
@@ -94,6 +94,11 @@ impl RequestPositions {
             let mut matches = self.current.iter().filter(|it| it.has_key_of(earlier));
             matches.any(|it| !it.is_identical(earlier))
         })
+    }
+
+    /// Returns whether each request of this attempt got the position that equals its number.
+    pub(crate) fn is_in_step(&self) -> bool {
+        (self.current.iter().zip(1..)).all(|(request, number)| request.position == number)
     }
 
     /// Returns the highest position that this attempt has used on the queue of `request`, or 0.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use oncue_core::outcome::CallEnd;
 use oncue_core::rollout::Side;
+use oncue_manager::ManagerConfig;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::task::{CallReport, Delivered, TaskCost};
 use oncue_manager::tasks::{Handler, TaskSession, drain};
@@ -110,7 +111,7 @@ fn is_request_refused(rig: &mut Rig, body: &'static str) -> bool {
     refusals.any(|reason| reason.ends_with("[request-changed]"))
 }
 
-/// A handler that sends a list of requests and then fails.
+/// A handler that sends a list of requests and then fails. The name `state` reads a key.
 struct Sends {
     session: Arc<TaskSession>,
     requests: &'static [(&'static str, &'static str)],
@@ -120,6 +121,10 @@ struct Sends {
 impl Handler for Sends {
     async fn call(&mut self, _: &Arc<Delivered>) -> CallReport {
         for (queue, body) in self.requests {
+            if *queue == "state" {
+                self.session.state_get("default", body).unwrap();
+                continue;
+            }
             let result = self.session.request(plain(queue, body), 1).await;
             self.is_refused |= matches!(result, Err(PortError::Cut(_)));
         }
@@ -189,7 +194,8 @@ fn a_retry_that_adds_or_skips_a_request_repeats_nothing() {
     const RATE: (&str, &str) = ("rates", "EUR");
     const A: (&str, &str) = ("pay", "a");
     const B: (&str, &str) = ("pay", "b");
-    let cases: [(&[_], &[_], &[&str], bool); 9] = [
+    let cases: [(&[_], &[_], &[&str], bool); 10] = [
+        (&[RATE, A, B], &[B, ("pay", "c")], &["a", "b"], true),
         (&[A, B], &[B, ("pay", "c")], &["a", "b"], true),
         (&[A, B], &[B, A], &["a", "b"], false),
         (&[A, B], &[B], &["a", "b"], false),
@@ -211,4 +217,28 @@ fn a_retry_that_adds_or_skips_a_request_repeats_nothing() {
         }
         assert_eq!(rig.bodies("pay"), paid, "{first:?} {retry:?}");
     }
+}
+
+#[test]
+fn a_changed_request_is_refused_if_the_handler_read_other_state() {
+    let mut rig = with_order();
+    assert!(!attempt(&mut rig, &[("state", "credit"), ("pay", "70")]));
+    assert!(!attempt(&mut rig, &[("state", "other"), ("pay", "70")]));
+    assert!(attempt(&mut rig, &[("state", "other"), ("pay", "100")]));
+    assert_eq!(rig.bodies("pay"), ["70"]);
+    assert!(rig.alarm("request-in-doubt").is_none());
+}
+
+#[test]
+fn a_changed_request_that_gets_the_first_reply_raises_an_alarm_for_an_hour() {
+    let mut rig = with_order();
+    assert!(!attempt(&mut rig, &[("pay", "at 9:00")]));
+    assert!(!attempt(&mut rig, &[("pay", "at 9:01")]));
+    assert_eq!(rig.bodies("pay"), ["at 9:00"]);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.advance(2_000);
+    let alarm = rig.alarm("request-in-doubt").expect("an alarm");
+    assert_eq!(alarm.queue, Some(name("in")));
+    rig.advance(3_600_000);
+    assert!(rig.alarm("request-in-doubt").is_none());
 }

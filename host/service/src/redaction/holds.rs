@@ -97,6 +97,7 @@ const OPEN_ALARMS: &[&str] = &[
     "repeated-returns",
     "repeated-deferrals",
     "messages-dropped",
+    "request-in-doubt",
 ];
 
 fn is_open(reason: &str) -> bool {

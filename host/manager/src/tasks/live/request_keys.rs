@@ -10,9 +10,8 @@
 //! differ, the stored request may be about another message, so the new request gets its own key.
 //! If only the content differs, the request counts as a retry, because a second request could
 //! repeat an effect such as a payment. Such a retry gets the original reply only if the same plugin
-//! version sent the original request, with the same settings. Otherwise it is refused.
+//! version sent the original request, with the same settings and state. Otherwise it is refused.
 
-use oncue_core::message::MessageId;
 use oncue_core::unit_of_work::DOUBTFUL_DIGEST;
 use oncue_store::{KnownKey, StoreError};
 use sha2::{Digest as _, Sha256};
@@ -21,6 +20,7 @@ use crate::contract::port::{PortError, PutRequest};
 use crate::contract::put::REQUEST_KEY_PREFIX;
 use crate::contract::task::TaskSpec;
 use crate::tasks::open_unit::OpenUnit;
+use crate::tasks::reads::KeyRead;
 
 /// A SHA-256 hash truncated to six bytes, used to recognize a retry of a handler's request/reply
 /// call. Six bytes are enough because only one handler's requests are compared with each other.
@@ -56,10 +56,11 @@ pub(super) fn content_hash(request: &PutRequest) -> ShortHash {
     shorten(&hash.finalize())
 }
 
-/// Hashes the settings that a handler can read, and may therefore copy into a request.
+/// Hashes the settings that a handler can read and the state that the running call has read. The
+/// handler may have copied either into a request.
 ///
 /// Secrets contribute only their names, because a stored hash could confirm a guess of a value.
-pub(super) fn settings_hash(spec: &TaskSpec) -> ShortHash {
+pub(super) fn inputs_hash(spec: &TaskSpec, unit: &OpenUnit) -> ShortHash {
     let process = &spec.attributes;
     let settings = (
         &process.config,
@@ -70,8 +71,18 @@ pub(super) fn settings_hash(spec: &TaskSpec) -> ShortHash {
         &process.path,
         &spec.trigger.trigger_data,
     );
-    let json = serde_json::to_vec(&settings).expect("settings are plain data");
-    shorten(&Sha256::digest(json))
+    let mut hash = Sha256::new();
+    hash.update(serde_json::to_vec(&settings).expect("settings are plain data"));
+    for (key, read) in &unit.call_reads.state {
+        let (length, value) = match read {
+            KeyRead::Value(value) => (value.as_ref().map(|it| it.len()), value.as_deref()),
+            KeyRead::Long(length) => (Some(*length), None),
+            KeyRead::Own => continue,
+        };
+        hash.update(serde_json::to_vec(&(key, length)).expect("keys are plain data"));
+        hash.update(value.unwrap_or_default());
+    }
+    shorten(&hash.finalize())
 }
 
 /// Returns whether a repair has marked the key `known`, because its message may have been lost. The
@@ -94,8 +105,9 @@ pub(super) struct Requester<'a> {
     pub(super) content: ShortHash,
     /// The digest of the plugin version that makes the request.
     pub(super) version: &'a str,
-    /// A hash of the handler's settings (see [`settings_hash`]). They are part of its version.
-    pub(super) settings: ShortHash,
+    /// A hash of the handler's settings and state (see [`inputs_hash`]). They count as part of its
+    /// version.
+    pub(super) inputs: ShortHash,
 }
 
 impl Requester<'_> {
@@ -117,7 +129,7 @@ impl Requester<'_> {
     /// Each byte range holds one truncated hash:
     ///
     /// - `0..6`: the process name.
-    /// - `6..10`: the plugin version and the handler's settings.
+    /// - `6..10`: the plugin version, and the handler's settings and state.
     /// - `10..16`: the ids of the messages fetched before the request.
     /// - `16..26`: the queue name.
     /// - `26..32`: the request's content.
@@ -126,7 +138,7 @@ impl Requester<'_> {
         let mut digest = self.handler_digest();
         let mut version = Sha256::new();
         version.update(self.version.as_bytes());
-        version.update(self.settings);
+        version.update(self.inputs);
         digest[6..10].copy_from_slice(&version.finalize()[..4]);
         digest[10..16].copy_from_slice(&self.gets);
         digest[26..].copy_from_slice(&self.content);
@@ -150,7 +162,7 @@ impl Requester<'_> {
     }
 
     /// Returns whether the request digest `stored` was created by this plugin version with these
-    /// settings. Returns false for a digest that was stored without a version.
+    /// inputs. Returns false for a digest that was stored without a version.
     pub(super) fn is_same_version(&self, stored: &[u8; 32]) -> bool {
         stored[6..10] == self.digest()[6..10]
     }
@@ -183,11 +195,6 @@ impl Requester<'_> {
         // messages in both attempts. Sending it again could repeat an effect such as a payment.
         let has_same_gets = |stored: [u8; 32]| stored[10..16] == self.gets;
         !self.has_changed(known) || known.body_digest.is_some_and(has_same_gets)
-    }
-
-    /// Returns one hash of the request's content and of the messages that the handler has fetched.
-    pub(super) fn fingerprint(&self) -> ShortHash {
-        std::array::from_fn(|index| self.content[index] ^ self.gets[index])
     }
 
     /// Returns the end of the key that this request gets if the earlier request at its position
@@ -230,8 +237,7 @@ impl Requester<'_> {
 }
 
 /// Checks a request against `known`, the record that its idempotency key already has. Fails if a
-/// repair has marked the key as doubtful, or if another plugin version sent different content. Logs
-/// a warning if the same version did.
+/// repair has marked the key as doubtful, or if another plugin version sent different content.
 pub(super) fn check_earlier(requester: &Requester<'_>, known: &KnownKey) -> Result<(), PortError> {
     if is_doubtful(known) {
         return Err(PortError::Cut(format!(
@@ -244,31 +250,14 @@ pub(super) fn check_earlier(requester: &Requester<'_>, known: &KnownKey) -> Resu
     if requester.conflicts_with(known) {
         return Err(PortError::Cut(format!(
             "the handler's request to another queue is refused because request {id} was already \
-             sent for this message with different content, and the plugin's version or settings \
-             (such as config) have changed since. Check what that request did. \
-             Then discard the message, or run `oncue message resend` on it \
-             to send all its requests anew. A redrive does not help [request-changed]",
+             sent for this message with different content, and the plugin's version, its settings \
+             (such as config) or the state that it read have changed since. Check what that \
+             request did. Then discard the message, or run `oncue message resend` on it to send \
+             all its requests anew. A redrive does not help [request-changed]",
             id = known.id
         )));
     }
-    if requester.has_changed(known) {
-        warn_of_changed_request(requester.process, known.id);
-    }
     Ok(())
-}
-
-/// Logs a warning that a retried handler changed the content of its request. The handler receives
-/// the reply to the original request, `first`.
-///
-/// The change is not treated as an error, because that would break every handler whose requests
-/// contain a timestamp.
-fn warn_of_changed_request(process: &str, first: MessageId) {
-    tracing::warn!(
-        process,
-        "a retried handler changed the content of its request to another queue. A request is sent \
-         only once, so the handler receives the reply to the original request {first} instead. \
-         Keep timestamps and random values out of requests"
-    );
 }
 
 #[cfg(test)]
@@ -286,7 +275,7 @@ mod tests {
             gets: [1; 6],
             content: [1; 6],
             version: "1",
-            settings: [1; 6],
+            inputs: [1; 6],
         }
     }
 

@@ -27,7 +27,7 @@ impl LiveSession {
             gets: request_keys::gets_hash(unit),
             content,
             version: &version.digest,
-            settings: request_keys::settings_hash(&self.spec),
+            inputs: request_keys::inputs_hash(&self.spec, unit),
         }
     }
 
@@ -53,7 +53,7 @@ impl LiveSession {
                 Box::new(RequestPositions::after(mark.sent(&requester.digest())))
             }
         };
-        let request = SentRequest::new(count, queue, requester.fingerprint());
+        let request = SentRequest::new(count, queue, requester.content);
         let conflict = || {
             self.has_request_conflict.store(true, Ordering::Relaxed);
             Err(order_changed(queue))
@@ -64,9 +64,10 @@ impl LiveSession {
         } else if positions.was_mismatched(&request) {
             return conflict();
         } else if let Some(earlier) = positions.first_unmatched(&request) {
-            // Changed content, such as a timestamp, is accepted only at an unchanged position.
+            // Changed content, such as a timestamp, is accepted only if no request has moved.
             let (_, known) = requester.key(&format!("{input}/{earlier}"), look_up)?;
-            if earlier != count && known.is_some_and(|it| requester.has_changed(&it)) {
+            let has_moved = earlier != count || !positions.is_in_step();
+            if has_moved && known.is_some_and(|it| requester.has_changed(&it)) {
                 return conflict();
             }
             position = earlier;
@@ -79,7 +80,7 @@ impl LiveSession {
     /// Checks a request that an earlier attempt may have sent, but whose key is gone.
     ///
     /// The key of a non-persistent request does not survive a restart, so such a request is sent
-    /// again with a warning. Any other key was deleted with its queue, and the request is refused.
+    /// again with an alarm. Any other key was deleted with its queue, and the request is refused.
     pub(super) fn check_lost_key(&self, input: MessageId, put: &Put) -> Result<(), PortError> {
         let queue = &put.queue;
         if put.header.persistent {
@@ -90,19 +91,26 @@ impl LiveSession {
                  took effect, and otherwise resend it [request-expired]"
             )));
         }
-        tracing::warn!(
-            process = %self.spec.process,
-            "a non-persistent request for message {input} is sent to queue \"{queue}\" again, \
-             because the host no longer has the earlier request. Check whether both took effect, \
-             and make requests persistent if they must not be repeated"
-        );
-        let remark = || "a non-persistent request was sent again".to_owned();
-        self.progress.lock().remark(input, remark);
+        let problem = "a non-persistent request was sent again, because the host no longer has the \
+            earlier one";
+        self.report_doubt(input, problem);
         Ok(())
     }
 
+    /// Reports that a request for the message `input` may be a duplicate or get the wrong reply,
+    /// in the log, in the task record and with the alarm `request-in-doubt`.
+    pub(super) fn report_doubt(&self, input: MessageId, problem: &str) {
+        tracing::warn!(
+            process = %self.spec.process,
+            "the handler was retried for message {input}, and {problem}. Check its requests"
+        );
+        self.progress.lock().remark(input, || problem.to_owned());
+        let doubtful = &self.shared.failing.doubtful_requests;
+        doubtful.note(&self.spec.queue, self.shared.now());
+    }
+
     /// Fails if the request must not get the reply to the earlier request `known`. If it gets that
-    /// reply although its content has changed, adds a remark about `input` to the task record.
+    /// reply although its content has changed, reports the doubt.
     pub(super) fn check_retry(
         &self,
         requester: &Requester<'_>,
@@ -116,8 +124,9 @@ impl LiveSession {
         if let Some(input) = input
             && requester.has_changed(known)
         {
-            let remark = || format!("a changed request was treated as a retry of {}", known.id);
-            self.progress.lock().remark(input, remark);
+            // A refusal would break every handler whose requests contain a timestamp.
+            let problem = format!("a changed request was treated as a retry of {}", known.id);
+            self.report_doubt(input, &problem);
         }
         Ok(())
     }
@@ -132,25 +141,14 @@ fn order_changed(queue: &QueueName) -> PortError {
     ))
 }
 
-/// Logs a warning if another plugin version has already sent a request for the message `input`.
+/// Returns whether the handler has already sent a request for the message of `mark`, with another
+/// plugin version, other settings or other state.
 ///
-/// Call this only when the first request of a call is about to be sent. A later request may simply
-/// continue where the other version failed.
-pub(super) fn warn_of_second_request(
-    requester: &Requester<'_>,
-    mark: &RequestMark,
-    input: MessageId,
-) {
-    let is_other = |stored: &[u8; 32]| {
-        // The mark holds the digest of the handler's first request.
-        requester.is_own(stored) && !requester.is_same_version(stored)
-    };
-    if mark.first_expiry(is_other).is_some() {
-        tracing::warn!(
-            process = requester.process,
-            "the plugin already sent a request for message {input}, with another version or other \
-             settings. The new request goes to a different queue or concerns other messages, so it \
-             is sent too. Check whether both requests took effect"
-        );
-    }
+/// This matters only when the first request of a call is about to be sent. A later request may
+/// simply continue where the earlier attempt failed.
+pub(super) fn was_sent_by_other_version(requester: &Requester<'_>, mark: &RequestMark) -> bool {
+    // The mark holds the digest of the handler's first request.
+    let is_other =
+        |stored: &[u8; 32]| requester.is_own(stored) && !requester.is_same_version(stored);
+    mark.first_expiry(is_other).is_some()
 }

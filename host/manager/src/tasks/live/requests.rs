@@ -19,7 +19,7 @@ use oncue_store::{CommitError, Select};
 use tokio::sync::oneshot;
 
 use super::request_keys::{self, Requester};
-use super::request_retries::warn_of_second_request;
+use super::request_retries::was_sent_by_other_version;
 use super::session::LiveSession;
 use crate::contract::port::{MAX_WAIT, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
@@ -276,7 +276,7 @@ impl LiveSession {
         }
         let mark = match input {
             Some(input) if known.is_none() => {
-                let sent = SentRequest::new(position, &target, requester.fingerprint());
+                let sent = SentRequest::new(position, &target, requester.content);
                 self.check_mark(input, &requester, (sent, count), (&key, &put))?
             }
             _ => None,
@@ -360,13 +360,10 @@ impl LiveSession {
     ) -> Result<Option<StateWrite>, PortError> {
         let mut mark = RequestMark::read(&*self.shared.store, input)?;
         let (now, digest) = (self.shared.now(), requester.digest());
+        let is_second = count == 1 && was_sent_by_other_version(requester, &mark);
         match mark.first_expiry(|digest| requester.is_own(digest)) {
             None => mark.add(&digest, now.after(REQUEST_KEY_LIFE)),
-            Some(until) if now < until => {
-                if count == 1 {
-                    warn_of_second_request(requester, &mark, input);
-                }
-            }
+            Some(until) if now < until => {}
             Some(_) => {
                 return Err(PortError::Cut(format!(
                     "the handler's request to another queue is refused because it could be a \
@@ -380,8 +377,13 @@ impl LiveSession {
         let was_sent = (recorded.iter()).any(|it| !it.is_refused && it.has_key_of(&sent));
         let positions = (self.unit.lock().request_positions.clone()).unwrap_or_default();
         let is_unrecorded_retry = mark.is_full() && positions.is_retry();
-        if is_unrecorded_retry || (was_sent && !key.ends_with(&requester.separate_suffix())) {
+        let is_separate = key.ends_with(&requester.separate_suffix());
+        if is_unrecorded_retry || (was_sent && !is_separate) {
             self.check_lost_key(input, put)?;
+        } else if is_second || is_separate {
+            let problem = "a request was sent in addition to the earlier one, because it goes to \
+                another queue or may concern other messages";
+            self.report_doubt(input, problem);
         }
         for refused in positions.newly_refused(&recorded) {
             mark.add_sent(&digest, refused);

@@ -1,0 +1,52 @@
+//! Tracks the queues whose retried handlers have made a request that the host could neither match
+//! with certainty nor refuse, for the alarm `request-in-doubt`.
+
+use std::collections::BTreeMap;
+
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use parking_lot::Mutex;
+
+use super::MAX_QUEUES;
+
+/// How long the alarm stays raised after a queue's last doubtful request, in milliseconds.
+const ALARM_TIME: Millis = 3_600_000;
+
+/// The time of the last doubtful request, by the queue that its handler serves.
+#[derive(Debug, Default)]
+pub(crate) struct DoubtfulRequests(Mutex<BTreeMap<QueueName, Timestamp>>);
+
+impl DoubtfulRequests {
+    pub(crate) fn note(&self, queue: &QueueName, now: Timestamp) {
+        let mut queues = self.0.lock();
+        if queues.len() < MAX_QUEUES || queues.contains_key(queue) {
+            queues.insert(queue.clone(), now);
+        }
+    }
+
+    pub(crate) fn snapshot(&self) -> BTreeMap<QueueName, Timestamp> {
+        self.0.lock().clone()
+    }
+
+    pub(crate) fn restore(&self, saved: BTreeMap<QueueName, Timestamp>) {
+        *self.0.lock() = saved;
+    }
+
+    /// Returns the alarm's text for each tracked queue. `None` means that the alarm has timed out,
+    /// and the queue is then no longer tracked.
+    pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {
+        let mut alarms = Vec::new();
+        self.0.lock().retain(|queue, time| {
+            let is_recent = now.since(*time) < ALARM_TIME;
+            let detail = is_recent.then(|| {
+                format!(
+                    "the handler of queue \"{queue}\" was retried, and may have sent a request \
+                     twice or received the reply to a request with other content"
+                )
+            });
+            alarms.push((queue.clone(), detail));
+            is_recent
+        });
+        alarms
+    }
+}
