@@ -304,8 +304,8 @@ alarms! {
         "compare the versions with oncue plugin show {name}, then end the rollout with oncue \
          plugin promote {name} or oncue plugin rollback {name}. If the new version gets no \
          messages, its share may select none of a few groups; raise rollout.share";
-    /// Within the last hour, a retried handler may have sent a request twice, or received the reply
-    /// to a request with other content.
+    /// Within the last hour, a retried handler may have sent a request twice, received the reply to
+    /// a request with other content, or succeeded without repeating an earlier request.
     RequestInDoubt = "request-in-doubt",
         "find the messages in the host's log, and reconcile each with the service that received \
          its requests. Make the handler of queue {name} send the same persistent requests in every \

@@ -34,6 +34,7 @@ use crate::queues::in_flight::{Mark, with_full_names};
 use crate::queues::revision_base;
 use crate::queues::state_expiry::GUARD_ROW;
 use crate::queues::versions::AMQP_ROW;
+use crate::tasks::request_marks;
 
 /// The maximum number of parsed queue definitions to cache at startup. The cache avoids parsing
 /// identical definitions repeatedly.
@@ -58,6 +59,14 @@ impl Manager {
         self.shared.plugin_pins.recover(recovered);
         self.shared.removed_plugins.recover(recovered);
         (self.shared.failing.redriven).recover(recovered, self.shared.now());
+        if !(self
+            .shared
+            .store
+            .state_keys(request_marks::NAMESPACE, None, 1)?)
+        .is_empty()
+        {
+            self.shared.failing.doubtful_requests.note_use();
+        }
         self.shared.recover_expiring_plugins()?;
         notice_upgrade(&mut self.cx.catalog, recovered);
         self.refresh_components();

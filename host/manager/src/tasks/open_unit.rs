@@ -41,6 +41,8 @@ pub(crate) struct TakenMessage {
     /// If so, the store holds a `RequestMark` that guards against sending the request twice. The
     /// mark must be deleted together with the message.
     pub(crate) has_requests: bool,
+    /// How many requests of the current handler call were sent, or matched with an earlier one.
+    pub(crate) accepted_requests: u32,
     /// Whether the handler succeeded for this message. If so, the task's history reports the
     /// message as committed once the unit of work is durable.
     pub(crate) is_done: bool,
@@ -206,6 +208,7 @@ impl OpenUnit {
             in_flight,
             is_reply: false,
             has_requests: false,
+            accepted_requests: 0,
             is_done: false,
             is_by_next_version: false,
             trace: None,
@@ -294,12 +297,10 @@ impl OpenUnit {
         }
     }
 
-    /// Records that the handler made a request/reply call while processing the message `input`.
-    pub(crate) fn note_request(&mut self, input: MessageId) {
-        let mut taken = self.taken.iter_mut();
-        if let Some(taken) = taken.rfind(|taken| taken.delivered.message.header.id == input) {
-            taken.has_requests = true;
-        }
+    /// Returns the entry of the message that the handler is working on.
+    pub(crate) fn taken_input(&mut self) -> Option<&mut TakenMessage> {
+        let (input, mut taken) = (self.input?, self.taken.iter_mut());
+        taken.rfind(|taken| taken.delivered.message.header.id == input)
     }
 
     /// Sets the action that the commit applies to a message, such as removing it. `None` returns

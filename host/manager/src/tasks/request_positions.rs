@@ -17,7 +17,7 @@ pub(crate) struct SentRequest {
     /// A hash of the request's content.
     pub(super) fingerprint: [u8; 6],
     /// Whether the host refused the request, for example because its queue was full.
-    pub(super) is_refused: bool,
+    pub(crate) is_refused: bool,
 }
 
 impl SentRequest {

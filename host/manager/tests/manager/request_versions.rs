@@ -111,11 +111,12 @@ fn is_request_refused(rig: &mut Rig, body: &'static str) -> bool {
     refusals.any(|reason| reason.ends_with("[request-changed]"))
 }
 
-/// A handler that sends a list of requests and then fails. The name `state` reads a key.
+/// A handler that sends a list of requests and then ends. The name `state` reads a key.
 struct Sends {
     session: Arc<TaskSession>,
     requests: &'static [(&'static str, &'static str)],
     is_refused: bool,
+    end: fn() -> CallEnd,
 }
 
 impl Handler for Sends {
@@ -128,7 +129,7 @@ impl Handler for Sends {
             let result = self.session.request(plain(queue, body), 1).await;
             self.is_refused |= matches!(result, Err(PortError::Cut(_)));
         }
-        report(trapped())
+        report((self.end)())
     }
 }
 
@@ -144,8 +145,17 @@ fn with_order() -> Rig {
 
 /// Runs one failing attempt that sends `requests`, and returns whether the host refused one.
 fn attempt(rig: &mut Rig, requests: &'static [(&'static str, &'static str)]) -> bool {
+    attempt_ending(rig, requests, trapped)
+}
+
+fn attempt_ending(
+    rig: &mut Rig,
+    requests: &'static [(&'static str, &'static str)],
+    end: fn() -> CallEnd,
+) -> bool {
     let session = rig.next_task();
     let mut handler = Sends {
+        end,
         session: Arc::clone(&session),
         requests,
         is_refused: false,
@@ -241,4 +251,27 @@ fn a_changed_request_that_gets_the_first_reply_raises_an_alarm_for_an_hour() {
     assert_eq!(alarm.queue, Some(name("in")));
     rig.advance(3_600_000);
     assert!(rig.alarm("request-in-doubt").is_none());
+}
+
+#[test]
+fn a_retry_that_succeeds_without_an_earlier_request_raises_an_alarm() {
+    const RATE: (&str, &str) = ("rates", "EUR");
+    const PAY: (&str, &str) = ("pay", "a");
+    let cases: [(&[_], bool); 5] = [
+        (&[RATE, PAY], false),
+        (&[PAY, RATE, RATE], false),
+        (&[RATE], true),
+        (&[RATE, ("rates", "a")], true),
+        (&[], true),
+    ];
+    for (retry, is_raised) in cases {
+        let mut rig = with_order();
+        assert!(!attempt(&mut rig, &[RATE, PAY]));
+        let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        rig.plugin("p", &[("grants.put", "*")], &[("in", &[])]);
+        assert!(!attempt_ending(&mut rig, retry, || CallEnd::Ok));
+        assert_eq!(rig.depth("in"), 0);
+        let alarm = rig.alarm("request-in-doubt");
+        assert_eq!(alarm.is_some(), is_raised, "{retry:?}");
+    }
 }

@@ -2,6 +2,7 @@
 //! with certainty nor refuse, for the alarm `request-in-doubt`.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
@@ -12,36 +13,51 @@ use super::MAX_QUEUES;
 /// How long the alarm stays raised after a queue's last doubtful request, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
 
-/// The time of the last doubtful request, by the queue that its handler serves.
 #[derive(Debug, Default)]
-pub(crate) struct DoubtfulRequests(Mutex<BTreeMap<QueueName, Timestamp>>);
+pub(crate) struct DoubtfulRequests {
+    /// The time of the last doubtful request, by the queue that its handler serves.
+    queues: Mutex<BTreeMap<QueueName, Timestamp>>,
+    is_used: AtomicBool,
+}
 
 impl DoubtfulRequests {
+    /// Records that the store may hold the record of a handler's request.
+    pub(crate) fn note_use(&self) {
+        self.is_used.store(true, Ordering::Release);
+    }
+
+    /// Returns whether commits must look for the requests of earlier attempts.
+    #[inline]
+    pub(crate) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Acquire)
+    }
+
     pub(crate) fn note(&self, queue: &QueueName, now: Timestamp) {
-        let mut queues = self.0.lock();
+        let mut queues = self.queues.lock();
         if queues.len() < MAX_QUEUES || queues.contains_key(queue) {
             queues.insert(queue.clone(), now);
         }
     }
 
     pub(crate) fn snapshot(&self) -> BTreeMap<QueueName, Timestamp> {
-        self.0.lock().clone()
+        self.queues.lock().clone()
     }
 
     pub(crate) fn restore(&self, saved: BTreeMap<QueueName, Timestamp>) {
-        *self.0.lock() = saved;
+        *self.queues.lock() = saved;
     }
 
     /// Returns the alarm's text for each tracked queue. `None` means that the alarm has timed out,
     /// and the queue is then no longer tracked.
     pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {
         let mut alarms = Vec::new();
-        self.0.lock().retain(|queue, time| {
+        self.queues.lock().retain(|queue, time| {
             let is_recent = now.since(*time) < ALARM_TIME;
             let detail = is_recent.then(|| {
                 format!(
                     "the handler of queue \"{queue}\" was retried, and may have sent a request \
-                     twice or received the reply to a request with other content"
+                     twice, received the reply to a request with other content, or succeeded \
+                     without repeating a request that had taken effect"
                 )
             });
             alarms.push((queue.clone(), detail));

@@ -27,6 +27,10 @@ pub(crate) fn undo_call(
 ) -> Option<Box<CallTrace>> {
     let (extra, owner, mut trace) = {
         let mut unit = session.unit.lock();
+        // In a rollout, the other version may now be called for the same message.
+        if let Some(taken) = unit.taken_input() {
+            taken.accepted_requests = 0;
+        }
         (unit.roll_back(savepoint), unit.owner, unit.trace.take())
     };
     if let Some(trace) = &mut trace {

@@ -257,6 +257,9 @@ impl Pipeline {
         let dead = done.puts.iter().filter(|put| put.dead_letter.is_some());
         let dead = dead.count() as u64;
         let bytes = done.output_bytes;
+        if task.shared.failing.doubtful_requests.is_used() {
+            task.report_abandoned_requests(&done);
+        }
         let mut unit = done.take_commit(task.namespace());
         let mut discards = None;
         if (unit.settles.iter()).any(|it| matches!(it.disposition, Disposition::Move { .. })) {

@@ -91,6 +91,18 @@ fn is_doubtful(known: &KnownKey) -> bool {
     known.body_digest == Some(DOUBTFUL_DIGEST)
 }
 
+/// Returns the legacy request digest, which identifies only the handler. It consists of 16 bytes
+/// each from the hashes of the process name and the queue name.
+///
+/// Older releases stored this value with a request's idempotency key. Current releases store
+/// [`Requester::digest`].
+pub(super) fn handler_digest(process: &str, queue: &str) -> [u8; 32] {
+    let mut digest = [0; 32];
+    digest[..16].copy_from_slice(&Sha256::digest(process.as_bytes())[..16]);
+    digest[16..].copy_from_slice(&Sha256::digest(queue.as_bytes())[..16]);
+    digest
+}
+
 /// Identifies a request/reply call by the handler that makes it, the messages that the handler has
 /// fetched, and the request's content. Used to tell a retry from a new request.
 pub(super) struct Requester<'a> {
@@ -111,18 +123,6 @@ pub(super) struct Requester<'a> {
 }
 
 impl Requester<'_> {
-    /// Returns the legacy request digest, which identifies only the handler. It consists of 16
-    /// bytes each from the hashes of the process name and the queue name.
-    ///
-    /// Older releases stored this value with a request's idempotency key. Current releases store
-    /// [`Self::digest`].
-    fn handler_digest(&self) -> [u8; 32] {
-        let mut digest = [0; 32];
-        digest[..16].copy_from_slice(&Sha256::digest(self.process.as_bytes())[..16]);
-        digest[16..].copy_from_slice(&Sha256::digest(self.queue.as_bytes())[..16]);
-        digest
-    }
-
     /// Returns a digest that identifies both the handler and the request. It is stored with the
     /// request's idempotency key.
     ///
@@ -135,7 +135,7 @@ impl Requester<'_> {
     /// - `26..32`: the request's content.
     pub(super) fn digest(&self) -> [u8; 32] {
         // The two names keep the positions that they have in the legacy digest.
-        let mut digest = self.handler_digest();
+        let mut digest = handler_digest(self.process, self.queue);
         let mut version = Sha256::new();
         version.update(self.version.as_bytes());
         version.update(self.inputs);
@@ -162,9 +162,11 @@ impl Requester<'_> {
     }
 
     /// Returns whether the request digest `stored` was created by this plugin version with these
-    /// inputs. Returns false for a digest that was stored without a version.
-    pub(super) fn is_same_version(&self, stored: &[u8; 32]) -> bool {
-        stored[6..10] == self.digest()[6..10]
+    /// inputs, on this queue. Returns false for a digest that was stored without a version.
+    fn is_same_version(&self, stored: &[u8; 32]) -> bool {
+        // On a backout queue, the same plugin may send a request that compensates for the first.
+        let own = self.digest();
+        stored[6..10] == own[6..10] && stored[16..26] == own[16..26]
     }
 
     /// Returns whether the earlier request `known` has different content, and may have been sent by
@@ -181,7 +183,7 @@ impl Requester<'_> {
     ///
     /// Returns false if the record is in the legacy format, which has no hash of the content.
     pub(super) fn has_changed(&self, known: &KnownKey) -> bool {
-        let older = self.handler_digest();
+        let older = handler_digest(self.process, self.queue);
         known.body_digest.is_some_and(|stored| {
             let is_older = stored[..16] == older[..16] || stored[16..] == older[16..];
             !is_older && stored[26..] != self.content
@@ -251,9 +253,9 @@ pub(super) fn check_earlier(requester: &Requester<'_>, known: &KnownKey) -> Resu
         return Err(PortError::Cut(format!(
             "the handler's request to another queue is refused because request {id} was already \
              sent for this message with different content, and the plugin's version, its settings \
-             (such as config) or the state that it read have changed since. Check what that \
-             request did. Then discard the message, or run `oncue message resend` on it to send \
-             all its requests anew. A redrive does not help [request-changed]",
+             (such as config), its queue or the state that it read have changed since. Check what \
+             that request did. Then discard the message, or run `oncue message resend` on it to \
+             send all its requests anew. A redrive does not help [request-changed]",
             id = known.id
         )));
     }
@@ -302,7 +304,11 @@ mod tests {
             (USUAL, Some(digest("refund", "failed")), (RESERVED, false)),
             (USUAL, Some([1; 32]), (RESERVED, false)),
             (RESERVED, Some(digest("charge", "orders")), (RESERVED, true)),
-            (USUAL, Some(requester.handler_digest()), (USUAL, true)),
+            (
+                USUAL,
+                Some(handler_digest("charge", "orders")),
+                (USUAL, true),
+            ),
             (USUAL, Some(attempt(1, 2)), (USUAL, true)),
             (USUAL, Some(attempt(2, 1)), (USUAL, true)),
             (USUAL, Some(attempt(2, 2)), (SEPARATE, false)),
@@ -322,7 +328,7 @@ mod tests {
     fn a_changed_request_is_refused_unless_the_same_version_sent_the_original() {
         let id = "0".repeat(24).parse().expect("an id");
         let mut without_version = attempt(1, 2);
-        let legacy = requester("charge", "orders").handler_digest();
+        let legacy = handler_digest("charge", "orders");
         without_version[..10].copy_from_slice(&legacy[..10]);
         for (version, body_digest, is_accepted) in [
             ("1", Some(attempt(1, 2)), true),
@@ -336,6 +342,19 @@ mod tests {
             retry.version = version;
             let checked = check_earlier(&retry, &KnownKey { id, body_digest });
             assert_eq!(checked.is_ok(), is_accepted, "{version} {body_digest:?}");
+        }
+    }
+
+    #[test]
+    fn a_changed_request_on_the_plugins_backout_queue_is_refused() {
+        let id = "0".repeat(24).parse().expect("an id");
+        for (content, is_accepted) in [(1, true), (2, false)] {
+            let body_digest = Some(attempt(1, content));
+            let checked = check_earlier(
+                &requester("charge", "failed"),
+                &KnownKey { id, body_digest },
+            );
+            assert_eq!(checked.is_ok(), is_accepted);
         }
     }
 

@@ -4,15 +4,16 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::Put;
+use oncue_core::unit_of_work::{Disposition, Put};
 use oncue_store::{KnownKey, StoreError};
 
-use super::request_keys::{self, Requester, ShortHash};
+use super::request_keys::{self, Requester, ShortHash, handler_digest};
 use super::session::LiveSession;
 use crate::contract::port::PortError;
 use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::request_marks::RequestMark;
 use crate::tasks::request_positions::{RequestPositions, SentRequest};
+use crate::tasks::task::Task;
 
 impl LiveSession {
     /// Identifies the running call's request, whose body and headers have the hash `content`.
@@ -97,18 +98,6 @@ impl LiveSession {
         Ok(())
     }
 
-    /// Reports that a request for the message `input` may be a duplicate or get the wrong reply,
-    /// in the log, in the task record and with the alarm `request-in-doubt`.
-    pub(super) fn report_doubt(&self, input: MessageId, problem: &str) {
-        tracing::warn!(
-            process = %self.spec.process,
-            "the handler was retried for message {input}, and {problem}. Check its requests"
-        );
-        self.progress.lock().remark(input, || problem.to_owned());
-        let doubtful = &self.shared.failing.doubtful_requests;
-        doubtful.note(&self.spec.queue, self.shared.now());
-    }
-
     /// Fails if the request must not get the reply to the earlier request `known`. If it gets that
     /// reply although its content has changed, reports the doubt.
     pub(super) fn check_retry(
@@ -141,14 +130,41 @@ fn order_changed(queue: &QueueName) -> PortError {
     ))
 }
 
-/// Returns whether the handler has already sent a request for the message of `mark`, with another
-/// plugin version, other settings or other state.
-///
-/// This matters only when the first request of a call is about to be sent. A later request may
-/// simply continue where the earlier attempt failed.
-pub(super) fn was_sent_by_other_version(requester: &Requester<'_>, mark: &RequestMark) -> bool {
-    // The mark holds the digest of the handler's first request.
-    let is_other =
-        |stored: &[u8; 32]| requester.is_own(stored) && !requester.is_same_version(stored);
-    mark.first_expiry(is_other).is_some()
+impl Task {
+    /// Reports that a request for the message `input` may be a duplicate, or may get the wrong
+    /// reply or none, in the log, in the task record and with the alarm `request-in-doubt`.
+    pub(super) fn report_doubt(&self, input: MessageId, problem: &str) {
+        tracing::warn!(
+            process = %self.spec.process,
+            "the handler was retried for message {input}, and {problem}. Check its requests"
+        );
+        self.progress.lock().remark(input, || problem.to_owned());
+        let doubtful = &self.shared.failing.doubtful_requests;
+        doubtful.note(&self.spec.queue, self.shared.now());
+    }
+
+    /// Reports each message that `unit` is about to remove, although the handler did not repeat a
+    /// request that an earlier attempt had sent for it. That request took effect, but the commit
+    /// does not reflect it.
+    #[cold]
+    pub(super) fn report_abandoned_requests(&self, unit: &OpenUnit) {
+        let handler = handler_digest(self.spec.process.as_str(), self.spec.queue.as_str());
+        for taken in &unit.taken {
+            let input = taken.delivered.message.header.id;
+            // If the store cannot be read, it refuses the commit too.
+            if taken.disposition == Some(Disposition::Remove)
+                && !taken.is_reply
+                && let Ok(mark) = RequestMark::read(&*self.shared.store, input)
+                && mark
+                    .sent(&handler)
+                    .iter()
+                    .filter(|it| !it.is_refused)
+                    .count()
+                    > taken.accepted_requests as usize
+            {
+                let problem = "it succeeded without repeating a request that was already sent";
+                self.report_doubt(input, problem);
+            }
+        }
+    }
 }

@@ -19,7 +19,6 @@ use oncue_store::{CommitError, Select};
 use tokio::sync::oneshot;
 
 use super::request_keys::{self, Requester};
-use super::request_retries::was_sent_by_other_version;
 use super::session::LiveSession;
 use crate::contract::port::{MAX_WAIT, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
@@ -154,6 +153,9 @@ impl LiveSession {
         })?;
         let asked = request.options.correlation_id.clone();
         let (id, tag) = self.commit_request(&route, request).await?;
+        if let Some(taken) = self.unit.lock().taken_input() {
+            taken.accepted_requests += 1;
+        }
         let awaited = Awaited {
             queue: &reply_state,
             target: &target,
@@ -277,7 +279,7 @@ impl LiveSession {
         let mark = match input {
             Some(input) if known.is_none() => {
                 let sent = SentRequest::new(position, &target, requester.content);
-                self.check_mark(input, &requester, (sent, count), (&key, &put))?
+                self.check_mark(input, &requester, sent, (&key, &put))?
             }
             _ => None,
         };
@@ -336,7 +338,9 @@ impl LiveSession {
         match unit.input {
             Some(input) => {
                 unit.requests += 1;
-                unit.note_request(input);
+                if let Some(taken) = unit.taken_input() {
+                    taken.has_requests = true;
+                }
                 format!("{input}/{}", unit.requests)
             }
             None => {
@@ -355,12 +359,12 @@ impl LiveSession {
         &self,
         input: MessageId,
         requester: &Requester<'_>,
-        (sent, count): (SentRequest, u32),
+        sent: SentRequest,
         (key, put): (&str, &Put),
     ) -> Result<Option<StateWrite>, PortError> {
         let mut mark = RequestMark::read(&*self.shared.store, input)?;
         let (now, digest) = (self.shared.now(), requester.digest());
-        let is_second = count == 1 && was_sent_by_other_version(requester, &mark);
+        self.shared.failing.doubtful_requests.note_use();
         match mark.first_expiry(|digest| requester.is_own(digest)) {
             None => mark.add(&digest, now.after(REQUEST_KEY_LIFE)),
             Some(until) if now < until => {}
@@ -380,9 +384,9 @@ impl LiveSession {
         let is_separate = key.ends_with(&requester.separate_suffix());
         if is_unrecorded_retry || (was_sent && !is_separate) {
             self.check_lost_key(input, put)?;
-        } else if is_second || is_separate {
-            let problem = "a request was sent in addition to the earlier one, because it goes to \
-                another queue or may concern other messages";
+        } else if is_separate {
+            let problem = "a request was sent in addition to the earlier one, because it may \
+                concern other messages";
             self.report_doubt(input, problem);
         }
         for refused in positions.newly_refused(&recorded) {
