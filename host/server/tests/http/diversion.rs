@@ -500,6 +500,26 @@ async fn a_reader_of_dead_letters_pauses_the_host_only_if_it_may_read_every_queu
 }
 
 #[tokio::test]
+async fn a_reader_of_dead_letters_cannot_make_a_handlers_publish_fail() {
+    let set = json!({
+        "process": {"p": {}},
+        "queue": {"pay": {"process": "p"}},
+        "exchange": {"orders": {"type": "topic"}},
+    });
+    let grants = [
+        definer(&[DEAD_LETTER], &[]),
+        definer(&[DEAD_LETTER, "pay"], &[]),
+        definer(&[], &[]),
+    ];
+    let (guarded, made) = start(set, grants).await;
+    for (token, status) in made.iter().zip([403, 200, 200]) {
+        let internal = json!({"type": "topic", "internal": true});
+        let response = guarded.json(token, "PUT", "/v1/exchanges/orders", internal);
+        response.await.is(status);
+    }
+}
+
+#[tokio::test]
 async fn stopping_a_channel_or_setting_its_messages_aside_reveals_no_messages() {
     let (guarded, admin, made) = with_operators(DEAD_LETTER, "to.berlin").await;
     let (narrow, reader) = (&made[0], &made[1]);

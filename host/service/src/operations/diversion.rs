@@ -73,12 +73,23 @@ impl Session {
         if reads_somewhere
             && !identity.may_on_exchange(ExchangeRight::Subscribe, name)
             && self.handle().exchanges().get(name).is_ok()
-            && self.could_read_rerouted(&Destination::Exchange(name.clone()))
+            && (self.could_read_rerouted(&Destination::Exchange(name.clone()))
+                || self.could_read_failures_of_handlers())
         {
             let right = format!("\"subscribe\" on exchange \"{name}\"");
             return Err(self.diversion_refusal(&right));
         }
         Ok(())
+    }
+
+    /// Returns whether the client would gain access to a message that some handler fails on. Any
+    /// handler may fail because an exchange refuses its publish.
+    fn could_read_failures_of_handlers(&self) -> bool {
+        let mut flows = self.handle().queues().flows().into_iter();
+        flows.any(|flow| {
+            self.handle().dead_letters().expects_handler(&flow.queue)
+                && self.definitions().gains_from_fallback(&flow.queue)
+        })
     }
 
     /// Fails if the client may not read `queue`, but could read its messages through the
