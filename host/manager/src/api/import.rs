@@ -26,6 +26,7 @@ use crate::contract::status::VisibleQueues;
 use crate::queues::QueueState;
 use crate::queues::databases::identity::has_record_of;
 use crate::queues::declared::{RedriveRoom, is_retry_queue};
+use crate::queues::redriven::mark_redriven;
 
 /// How long an imported message's idempotency key is kept (one year), in milliseconds.
 const REMEMBERED: Millis = 366 * 24 * 3_600_000;
@@ -137,6 +138,7 @@ impl DeadLetters<'_> {
         let restore = |put: &mut Put, _: &mut Unit| {
             if let Some((letter, first_id)) = new.next() {
                 self.restore_letter(put, letter, first_id, label);
+                self.revive_on_own_queue(put);
             }
         };
         let answers = self.handle.put_amended(puts, putter, restore).await?;
@@ -148,6 +150,19 @@ impl DeadLetters<'_> {
         let unchecked = outcomes.filter(|(answer, is_unchecked)| !answer.repeated && *is_unchecked);
         counts.unchecked = unchecked.count() as u64;
         Ok(counts)
+    }
+
+    /// Undoes the last failure of a message that is imported to the queue on which it failed, as a
+    /// redrive would. Discarding that queue's dead letters would otherwise delete it.
+    fn revive_on_own_queue(self, put: &mut Put) {
+        let is_own =
+            |record: &mut Box<DeadLetter>| self.shared.localized(&record.queue) == put.queue;
+        if !put.queue.is_dead_letter()
+            && let Some(record) = put.dead_letter.take_if(is_own)
+        {
+            put.dead_letter = record.first;
+            mark_redriven(&mut put.header);
+        }
     }
 
     /// Fails if `letter` must not be imported to `queue`.

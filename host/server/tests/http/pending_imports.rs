@@ -44,3 +44,15 @@ async fn an_import_refuses_a_delay_or_key_that_it_cannot_keep() {
     let overdue = export(&json!({"due": 0}));
     server.json("POST", direct, overdue).await.is(200);
 }
+
+#[tokio::test]
+async fn a_discard_keeps_a_message_that_was_imported_to_the_queue_where_it_failed() {
+    let server = started().await;
+    let import = export(&json!({}));
+    server
+        .json("POST", "/v1/queues/q/import", import)
+        .await
+        .is(200);
+    server.post("/v1/queues/q/discard").await.is(200);
+    assert_eq!(server.ids("q").await.len(), 1);
+}

@@ -528,7 +528,11 @@ async fn a_filter_on_dead_letters_does_not_match_a_hidden_name() {
         ("reader", Role::Application, grants(&[], &[], &["*"])),
     ];
     let (host, admin, made) = Guarded::with(&tokens).await;
-    let mut exported = letter(&json!("1".repeat(24)), "a", "body");
+    let source = json!({"backout-queue": "a"});
+    host.json(&admin, "PUT", "/v1/queues/source", source)
+        .await
+        .is(201);
+    let mut exported = letter(&json!("1".repeat(24)), "source", "body");
     exported["messages"][0]["dead-letter"]["detail"] =
         json!("queue \"audit\" of exchange \"payroll\" is full");
     host.json(&admin, "POST", "/v1/queues/a/import", exported)

@@ -166,7 +166,10 @@ fn an_imported_dead_letter_that_fails_as_often_as_before_raises_an_alarm() {
     let letters = handle.dead_letters();
     let import = letters.import(&queue, vec![letter], "", None, &all);
     assert_eq!(rig.ask(import).expect("an import").imported, 1);
-    strand(&mut rig, "q");
+    rig.settle();
+    fail_all(&mut rig, retry);
+    rig.define("q", &[DEPTH, ("trigger-depth", "3")]);
+    pass(&mut rig, STEPS, &mut |_| {});
     assert!(rig.queue("q").alarms.contains(&"queue-failing"));
 }
 
