@@ -1,6 +1,7 @@
 //! Parses exported dead letters for an import.
 
 use oncue_core::amqp::Publication;
+use oncue_core::channel::envelope::TARGET;
 use oncue_core::definition::{Fault, Raw};
 use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
 use oncue_core::message_limits::{MAX_RECORD_LOG, MAX_RECORD_NAME, MAX_RECORD_TEXT};
@@ -213,6 +214,15 @@ fn letter(mut fields: Reader<'_, '_>, room: &mut usize) -> Option<ExportedLetter
             amqp_check::reconcile(&publication, &given, text(raw)?)
         });
         restore(&mut options, &checked.unwrap_or(publication));
+    }
+    if let Some(index) = options.properties.iter().position(|it| it.0 == TARGET) {
+        // Removing only this property, as the fault for a put advises, would lose the destination.
+        options.properties.remove(index);
+        let problem = format!(
+            "show that a channel could not send this message, so it cannot be imported; leave it \
+             out, and put its body to the queue that {TARGET} names"
+        );
+        fields.faults.add(&join(fields.path, "properties"), problem);
     }
     for fault in put_faults(&options) {
         fields

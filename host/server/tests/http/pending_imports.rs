@@ -56,3 +56,16 @@ async fn a_discard_keeps_a_message_that_was_imported_to_the_queue_where_it_faile
     server.post("/v1/queues/q/discard").await.is(200);
     assert_eq!(server.ids("q").await.len(), 1);
 }
+
+#[tokio::test]
+async fn a_dead_letter_that_a_channel_could_not_send_is_refused_with_a_safe_fix() {
+    let server = started().await;
+    let mut import = export(&json!({}));
+    import["messages"][0]["properties"] = json!({"oncue-transmit-to": "orders@berlin"});
+    let refused = server.json("POST", &format!("{DEAD}/import"), import).await;
+    let text = refused.is(400).json().to_string();
+    assert!(
+        text.contains("put its body") && !text.contains("remove it"),
+        "{text}"
+    );
+}

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::Context as _;
+use oncue_core::channel::envelope;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::printable::escape_json;
 use oncue_terminal::exit::{Exit, Failure};
@@ -18,14 +19,16 @@ use crate::client::Request;
 use crate::commands::browse::check_none_damaged;
 use crate::commands::{Context, done, durable_output, message, messages};
 
-/// Records what a dead-letter export had to skip: unreadable messages, and queues that the user may
-/// not read.
+/// Records why a dead-letter export is not a complete replacement for the selected messages.
 #[derive(Default)]
 struct Omissions {
     /// The number of unreadable messages.
     damaged: u64,
     /// Whether a queue was skipped because the user's access token lacks permission for it.
     skipped_queue: bool,
+    /// The number of exported messages that an import would refuse, because a channel could not
+    /// send them.
+    unsent: u64,
 }
 
 impl Omissions {
@@ -33,6 +36,15 @@ impl Omissions {
     /// script from deleting messages that were not saved.
     fn check(&self) -> Result<(), Failure> {
         check_none_damaged(self.damaged)?;
+        if self.unsent > 0 {
+            let message = format!(
+                "the export includes {count} that a channel could not send, which \"oncue dlq \
+                 import\" refuses. Do not discard such messages unless they are no longer needed. \
+                 Redrive them, or use \"oncue message resend\" with --to",
+                count = messages(self.unsent)
+            );
+            return Err(Failure::new(Exit::Refused, message));
+        }
         if !self.skipped_queue {
             return Ok(());
         }
@@ -122,6 +134,7 @@ fn write_all(
         if let Some(whole) = whole(context, &queue, &id)? {
             line(&escape_json(&whole.to_string()))?;
             exported += 1;
+            omitted.unsent += u64::from(!whole["properties"][envelope::TARGET].is_null());
         } else if !args.selection.id.is_empty() {
             return Err(not_found(&id));
         }
