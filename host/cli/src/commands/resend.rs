@@ -5,8 +5,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context as _;
-use oncue_api_types::client::{MessageJson, Resent};
+use oncue_api_types::client::{MessageJson, Property, Resent};
 use oncue_core::amqp::Publication;
+use oncue_core::channel::envelope;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::names::QueueName;
 use oncue_terminal::exit::{Exit, Failure};
@@ -173,7 +174,14 @@ fn edit(file: &Path, original: &[u8]) -> Result<Vec<u8>, Failure> {
 /// Warns that the copy of a grouped message does not take the position of `original`.
 fn warn_of_order(context: &Context, original: Option<&MessageJson>) {
     // No check of the queues could rule this out, because later messages may already be handled.
-    if let Some(group) = original.and_then(|it| it.group.as_ref()) {
+    let group = original.and_then(|it| {
+        let in_transit = || match it.properties.get(envelope::GROUP)? {
+            Property::One(group) => Some(group.as_str()),
+            Property::Several(groups) => groups.last().map(String::as_str),
+        };
+        it.group.as_deref().or_else(in_transit)
+    });
+    if let Some(group) = group {
         context.screen.say(&format!(
             "warning: the copy does not keep the original's position in group \"{group}\", so it \
              can be handled out of order. It goes behind the group's waiting messages, and does \

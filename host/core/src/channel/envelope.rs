@@ -11,7 +11,8 @@ use crate::unit_of_work::Put;
 /// Only the properties from this one onwards are read as routing data. Clients may not set it, so
 /// they cannot forge a route.
 pub const TARGET: &str = "oncue-transmit-to";
-const GROUP: &str = "oncue-transmit-group";
+/// The message property that holds the message group until the message reaches its destination.
+pub const GROUP: &str = "oncue-transmit-group";
 /// The name of the property that carries a message's delivery delay to another queue manager. The
 /// delay is in milliseconds from the put time.
 const DELAY: &str = "oncue-transmit-delay";
@@ -99,12 +100,33 @@ pub fn enclose_record(put: &mut Put, record: String) {
 /// properties, if any.
 #[must_use]
 pub fn record(header: &Header) -> Option<&str> {
-    let properties = &header.properties;
-    let start = properties.iter().rposition(|(name, _)| name == TARGET)?;
-    let (_, record) = properties[start..]
+    part(header, RECORD)
+}
+
+/// Returns the group that [`seal`] moved to the message's properties, if any.
+#[must_use]
+pub fn group(header: &Header) -> Option<&str> {
+    part(header, GROUP)
+}
+
+/// Returns whether [`seal`] moved a delay to the message's properties that lasts beyond `now`.
+#[must_use]
+pub fn is_delayed(header: &Header, now: Timestamp) -> bool {
+    let delay = part(header, DELAY).and_then(|it| it.parse().ok());
+    delay.is_some_and(|delay| header.put_time.after(delay) > now)
+}
+
+fn start(header: &Header) -> Option<usize> {
+    header
+        .properties
         .iter()
-        .find(|(name, _)| name == RECORD)?;
-    Some(record)
+        .rposition(|(name, _)| name == TARGET)
+}
+
+fn part<'a>(header: &'a Header, wanted: &str) -> Option<&'a str> {
+    let mut parts = header.properties[start(header)?..].iter();
+    let (_, value) = parts.find(|(name, _)| name == wanted)?;
+    Some(value)
 }
 
 /// Returns the message's destination queue on another queue manager, or `None` if the message was
@@ -118,10 +140,7 @@ pub fn target(header: &Header) -> Option<QueueName> {
 /// Removes the forwarding information from a message's properties and returns it. This reverses
 /// [`seal`]. Returns `None` if the message was not addressed to another queue manager.
 pub fn open(header: &mut Header) -> Option<Envelope> {
-    let start = header
-        .properties
-        .iter()
-        .rposition(|(name, _)| name == TARGET)?;
+    let start = start(header)?;
     let mut parts = header.properties.split_off(start).into_iter();
     let mut envelope = Envelope {
         to: parts.next()?.1.parse().ok()?,

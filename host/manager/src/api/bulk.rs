@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::channel::envelope;
 use oncue_core::code::Code;
-use oncue_core::message::{DeadLetter, Message, Sequence};
+use oncue_core::message::{DeadLetter, DeadLetterReason, Message, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
@@ -394,6 +394,17 @@ impl<'a> BulkUnit<'a> {
             && let Disposition::Move { to, record, .. } = disposition
         {
             let redriven = &shared.failing.redriven;
+            if is_set_aside_from(message, to) {
+                // The other messages that a reset set aside get new ids when they are addressed
+                // again. With its old id, this one would overtake them.
+                let mut put = shared.replacement(message, to.clone())?;
+                put.dead_letter = record.take();
+                redriven.add(to, &put.header, shared.now());
+                self.put_bytes += put.header.size;
+                self.puts.push(put);
+                *disposition = Disposition::Remove;
+                return Ok(());
+            }
             let Ok(route) = shared.route(to) else {
                 redriven.add(to, &message.header, shared.now());
                 return Ok(self.keys.record(shared, to, message, None)?);
@@ -480,6 +491,14 @@ impl<'a> BulkUnit<'a> {
         }
         Ok(count)
     }
+}
+
+/// Returns whether the reset of a channel set `message` aside from the transmission queue `queue`,
+/// and left it addressed.
+fn is_set_aside_from(message: &Message, queue: &QueueName) -> bool {
+    let record = message.dead_letter.as_ref();
+    record.is_some_and(|it| it.reason == DeadLetterReason::InDoubt && it.queue == *queue)
+        && envelope::target(&message.header).is_some()
 }
 
 #[cfg(test)]

@@ -302,8 +302,20 @@ impl Messages<'_> {
     /// Makes a parked or delayed message ready for delivery immediately.
     ///
     /// # Errors
-    /// `unknown-message`, or `message-in-use` if the message is in flight.
+    /// `unknown-message`, or `message-in-use` if the message is in flight or its delay applies at
+    /// another queue manager.
     pub async fn release(self, queue: &QueueName, id: MessageId) -> Result<(), ApiError> {
+        let found = self.shared.store.find(queue, id)?;
+        let held_here = |it: &Browsed| !matches!(it.state, MessageState::Ready);
+        if found.is_some_and(|it| {
+            !held_here(&it) && envelope::is_delayed(&it.message.header, self.shared.now())
+        }) {
+            let text = format!(
+                "message {id} cannot be released, because its delay applies at another queue \
+                 manager. Release it there once it has arrived"
+            );
+            return Err(ApiError::new(Code::MessageInUse, text));
+        }
         let requeue = |browsed: &Browsed| Disposition::Requeue(browsed.message.attempts);
         self.settle_one(queue, id, requeue).await
     }

@@ -60,7 +60,7 @@ impl DeadLetters<'_> {
         selection: &Selection,
     ) -> Result<BTreeMap<MessageGroup, Sequence>, ApiError> {
         let groups: BTreeSet<MessageGroup> = (selection.oldest.values())
-            .filter_map(|(_, origin, group)| Some((origin.clone(), group.clone()?)))
+            .filter_map(|(_, _, group)| group.clone())
             .collect();
         let mut oldest = BTreeMap::new();
         if groups.is_empty() {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oncue_core::channel::envelope;
 use oncue_core::message::{DeadLetter, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -19,9 +20,17 @@ use crate::contract::original_put::OriginalPut;
 /// A source queue and the name of a message group on that queue.
 pub(super) type MessageGroup = (QueueName, String);
 
+/// Returns the message's group. For a message that a channel could not send, that is the group at
+/// its destination.
 pub(super) fn group_of(message: &Message, record: &DeadLetter) -> Option<MessageGroup> {
-    let name = message.header.group.clone()?;
-    Some((record.queue.clone(), name))
+    let header = &message.header;
+    match &header.group {
+        Some(name) => Some((record.queue.clone(), name.clone())),
+        None => Some((
+            envelope::target(header)?,
+            envelope::group(header)?.to_owned(),
+        )),
+    }
 }
 
 /// Returns the message's group on the queue where it first failed, if it has since failed again on
@@ -38,7 +47,7 @@ pub(super) struct Selection {
     began: Timestamp,
     /// The selected dead letters, as `sequence number -> (id, source queue, message group)`. If too
     /// many match, only the oldest are kept, at most [`super::MAX_REDRIVE`].
-    pub(super) oldest: BTreeMap<Sequence, (MessageId, QueueName, Option<String>)>,
+    pub(super) oldest: BTreeMap<Sequence, (MessageId, QueueName, Option<MessageGroup>)>,
     /// The selected dead letters that a redrive must keep in order within their message groups.
     pub(super) grouped: BTreeMap<Sequence, (MessageGroup, OriginalPut)>,
     /// The number of messages that were skipped because their stored data is corrupt.
@@ -52,7 +61,7 @@ impl Selection {
     fn add(&mut self, message: &Message, record: &DeadLetter, filter: &DeadLetterFilter) {
         // Skipped messages do not count toward `max`, or they could hide all later messages.
         if !filter.skips(record) {
-            let (id, group) = (message.header.id, message.header.group.clone());
+            let (id, group) = (message.header.id, group_of(message, record));
             self.oldest
                 .insert(id.sequence, (id, record.queue.clone(), group));
             if filter.ids.is_empty()

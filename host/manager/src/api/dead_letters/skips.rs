@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use oncue_core::channel::envelope;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
 use oncue_core::names::QueueName;
 
@@ -318,5 +319,6 @@ fn is_set_aside_by_channel(message: &Message, record: &DeadLetter) -> bool {
 /// block the messages of other senders.
 pub(super) fn has_place_in_group(message: &Message, record: &DeadLetter) -> bool {
     let is_forbidden = record.reason == DeadLetterReason::NotPermitted && record.task.is_none();
-    message.header.group.is_some() && !is_forbidden
+    let header = &message.header;
+    (header.group.is_some() || envelope::group(header).is_some()) && !is_forbidden
 }

@@ -18,6 +18,7 @@ use crate::contract::transfer::{Batch, Carried};
 use crate::queues::Settler;
 use crate::queues::channel::{SENT, read_row, write_row};
 use crate::queues::own_name;
+use crate::queues::redriven::mark_redriven;
 
 impl Sender<'_> {
     pub(super) fn limit(&self) -> usize {
@@ -42,6 +43,9 @@ impl Sender<'_> {
         let (mut messages, now) = (Vec::with_capacity(sent.len()), self.shared.now());
         for message in sent {
             let mut header = message.header.clone();
+            if (self.shared.failing.redriven).covers(&self.channel.queue, &header) {
+                mark_redriven(&mut header);
+            }
             envelope::keep_correlation(&mut header);
             self.shared.qualify_reply_address(&mut header);
             let body = self.shared.store.read_body(&message.body, 0, header.size)?;

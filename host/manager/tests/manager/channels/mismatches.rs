@@ -1,9 +1,11 @@
 //! Two ends that disagree: the channel stops and says why, and a reset deletes nothing.
 
+use oncue_core::amqp::{Properties, Publication};
 use oncue_core::code::Code;
 use oncue_core::unit_of_work::{
     Disposition, OwnerId, RecordChange, RecordKind, Settle, StateWrite, Unit,
 };
+use oncue_manager::contract::amqp::options_of;
 use oncue_manager::contract::channel::ResetChoice::{Resend, SetAside};
 use oncue_manager::contract::home::MoveOrder;
 use oncue_manager::contract::link::{decode, encode};
@@ -193,6 +195,27 @@ fn a_reset_sets_aside_the_waiting_messages_of_a_group_in_order() {
         arrived(&berlin, "orders"),
         ["first", "h1", "g1", "g2", "g3"]
     );
+}
+
+#[test]
+fn a_redrive_after_a_reset_keeps_the_order_of_messages_with_and_without_an_amqp_expiration() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("first", &mut berlin);
+    paris.rig.put_with("orders@berlin", "1", in_group("g"));
+    paris.cut();
+    paris.stop();
+    let properties = Properties {
+        expiration: Some(b"3600000"),
+        ..Properties::default()
+    };
+    let publication = Publication::new("", "orders@berlin", &properties.encode()).unwrap();
+    let mut expiring = options_of(publication).unwrap();
+    (expiring.group, expiring.persistent) = (Some("g".to_owned()), Some(true));
+    paris.rig.put_with("orders@berlin", "2", expiring);
+    assert_eq!(paris.reset(SetAside), 2);
+    assert_eq!(paris.redrive(), 2);
+    paris.send_to(&mut berlin);
+    assert_eq!(arrived(&berlin, "orders"), ["first", "1", "2"]);
 }
 
 #[test]

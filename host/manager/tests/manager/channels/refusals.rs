@@ -2,9 +2,10 @@
 
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::time::Timestamp;
-use oncue_manager::api::{DeadLetterFilter, Edit};
+use oncue_manager::api::{DeadLetterFilter, Edit, OriginalAction};
 use oncue_manager::contract::channel::ResetChoice;
 use oncue_manager::contract::link::{decode, encode};
+use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::transfer::Transfer;
 
 use super::groups::{arrived, in_group};
@@ -87,6 +88,59 @@ fn a_resent_copy_of_a_refused_message_keeps_its_group() {
     };
     let unedited = messages.copy_of(&name(DEAD), &letter, edit).unwrap();
     assert_eq!(unedited.options.properties, copy.options.properties);
+}
+
+#[test]
+fn a_redrive_does_not_send_a_resent_copy_behind_the_rest_of_its_group() {
+    let (mut paris, mut berlin) = pair();
+    *paris.wire.limit.lock() = Some((LIMIT, "too-large"));
+    paris.rig.put_with("orders@berlin", &large(), in_group("g"));
+    paris.rig.put_with("orders@berlin", "2", in_group("g"));
+    keep_sending(&mut paris, &mut berlin);
+    let (handle, dead) = (paris.rig.handle.clone(), name(DEAD));
+    let letter = paris.rig.browse(DEAD).remove(0).message;
+    let edit = Edit {
+        to: Some(name("orders@berlin")),
+        ..Edit::default()
+    };
+    let messages = handle.messages();
+    let copy = messages.copy_of(&dead, &letter, edit).unwrap();
+    let resend = messages.resend(&dead, &letter, copy, OriginalAction::Remove, None);
+    paris.rig.ask(resend).unwrap();
+    keep_sending(&mut paris, &mut berlin);
+    assert_eq!((paris.rig.depth(DEAD), paris.redrive()), (2, 0));
+}
+
+#[test]
+fn the_receiver_reports_the_expiry_of_a_message_that_the_sender_redrove() {
+    let (mut paris, mut berlin) = pair();
+    *paris.wire.limit.lock() = Some((LIMIT, "too-large"));
+    let expiring = PutOptions {
+        expiry: Some(86_400_000),
+        ..PutOptions::default()
+    };
+    paris.rig.put_with("orders@berlin", &large(), expiring);
+    keep_sending(&mut paris, &mut berlin);
+    let mut paris = paris.restart();
+    assert_eq!(paris.redrive(), 1);
+    paris.send_to(&mut berlin);
+    berlin.rig.advance(86_400_000);
+    assert!(berlin.rig.alarm("messages-dropped").is_some());
+}
+
+#[test]
+fn a_delay_that_applies_at_the_receiver_cannot_be_released_at_the_sender() {
+    let (mut paris, _berlin) = pair();
+    paris.stop();
+    let delayed = PutOptions {
+        delay: Some(3_600_000),
+        ..PutOptions::default()
+    };
+    let id = paris.rig.put_with("orders@berlin", "m", delayed);
+    let (handle, queue) = (paris.rig.handle.clone(), name("to.berlin"));
+    let release = handle.messages().release(&queue, id.parse().unwrap());
+    let refusal = paris.rig.ask(release).unwrap_err().message;
+    assert!(refusal.contains("Release it there"), "{refusal}");
 }
 
 #[test]
