@@ -1,5 +1,6 @@
 //! Case-insensitive text search in messages, and previews of message bodies for lists.
 
+use crate::channel::envelope;
 use crate::message::Message;
 use crate::redact;
 
@@ -59,7 +60,8 @@ impl SearchText {
             &header.put_by,
         ];
         let properties = header.text_properties();
-        let mut properties = properties.iter();
+        let is_hidden = |name: &str| self.skips_queue_names && envelope::is_private(name);
+        let mut properties = properties.iter().filter(|(name, _)| !is_hidden(name));
         has(&header.id.to_string())
             || fields.into_iter().flatten().any(|field| has(field))
             || properties.any(|(name, value)| has(&format!("{name}={value}")))

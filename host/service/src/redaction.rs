@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use oncue_access::identity::{Identity, Right};
 use oncue_api_types::{BuildView, HomeView};
+use oncue_core::channel::envelope;
 use oncue_core::definition::{ChannelAttributes, ProcessAttributes};
 use oncue_core::message::{DeadLetter, Message};
 use oncue_core::names::QueueName;
@@ -229,13 +230,14 @@ pub(crate) fn last_error(identity: &Identity, error: &mut LastFailure, names_no_
 }
 
 /// Masks the queue and exchange names that `identity` may not see in a message's dead-letter
-/// record. The stored message is not changed.
+/// record, and removes the private parts of its envelope. The stored message is not changed.
 #[inline]
 pub(crate) fn message(identity: &Identity, message: &mut Message) {
     if let Some(record) = &mut message.dead_letter
         && !identity.may(Right::Observe)
     {
         hide_names(identity, record);
+        envelope::redact(&mut message.header);
     }
 }
 

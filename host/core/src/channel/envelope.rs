@@ -116,6 +116,22 @@ pub fn is_delayed(header: &Header, now: Timestamp) -> bool {
     delay.is_some_and(|delay| header.put_time.after(delay) > now)
 }
 
+/// Removes the idempotency key and the failure record from the envelope of a message that is about
+/// to be shown. The record can name queues that the reader may not see.
+pub fn redact(header: &mut Header) {
+    if let Some(start) = start(header) {
+        let mut parts = header.properties.split_off(start);
+        parts.retain(|(name, _)| !is_private(name));
+        header.properties.append(&mut parts);
+    }
+}
+
+/// Returns whether [`redact`] removes the property `name` from an envelope.
+#[must_use]
+pub fn is_private(name: &str) -> bool {
+    name == KEY || name == RECORD
+}
+
 fn start(header: &Header) -> Option<usize> {
     header
         .properties

@@ -1,5 +1,6 @@
 //! A message that can never be sent becomes a dead letter at the sender.
 
+use oncue_core::channel::envelope;
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::time::Timestamp;
 use oncue_manager::api::{DeadLetterFilter, Edit, OriginalAction};
@@ -245,6 +246,18 @@ fn a_relayed_dead_letter_that_the_sender_sets_aside_arrives_with_its_record() {
         assert_eq!(record.detail, "no funds");
         assert_eq!(message.header.properties, []);
     }
+}
+
+#[test]
+fn a_redacted_envelope_keeps_only_its_destination() {
+    let (mut paris, _berlin) = pair();
+    paris.stop();
+    receive_dead_letter(&mut paris, "orders@berlin");
+    let mut header = paris.rig.browse("to.berlin").remove(0).message.header;
+    assert!(envelope::record(&header).is_some());
+    envelope::redact(&mut header);
+    let target = (envelope::TARGET.to_owned(), "orders@berlin".to_owned());
+    assert_eq!(header.properties, [target]);
 }
 
 #[test]
