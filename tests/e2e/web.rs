@@ -7,6 +7,9 @@ use std::sync::{Arc, Condvar, Mutex};
 
 /// The size of each chunk of an endless response, in bytes.
 const PIECE: usize = 64 << 10;
+/// The text `hello`, compressed with gzip.
+const GZIP_HELLO: &[u8] =
+    b"\x1f\x8b\x08\0\0\0\0\0\x02\x03\xcb\x48\xcd\xc9\xc9\x07\0\x86\xa6\x10\x36\x05\0\0\0";
 
 /// A record of the requests that the server has received.
 #[derive(Default)]
@@ -118,6 +121,11 @@ fn serve(stream: TcpStream, seen: &RequestLog) -> std::io::Result<()> {
             out.write_all(whole("200 OK", "", "held").as_bytes())
         }
         "/packed" => out.write_all(whole("200 OK", "content-encoding: gzip\r\n", "x").as_bytes()),
+        "/gzip" => {
+            out.write_all(b"HTTP/1.1 200 OK\r\ncontent-encoding: gzip\r\n")?;
+            out.write_all(b"content-length: 25\r\nconnection: close\r\n\r\n")?;
+            out.write_all(GZIP_HELLO)
+        }
         "/echo" => out.write_all(whole("200 OK", "", &text).as_bytes()),
         _ => out.write_all(whole("200 OK", "", "hello").as_bytes()),
     }

@@ -5,11 +5,15 @@
 //
 // Bodies are read whole. The requests of several goroutines overlap, and a request ends when its
 // context is done. An [http.Client] follows redirects, each of which must be granted too.
+//
+// A gzip response is decompressed under the same conditions as in [http.Transport], but this
+// transport does not add Accept-Encoding to a request.
 package transport
 
 import (
 	"bytes"
 	"cmp"
+	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -197,7 +201,7 @@ func receive(future uint32, request *http.Request) (*http.Response, error) {
 			length = -1
 		}
 	}
-	return &http.Response{
+	response := &http.Response{
 		Status:        fmt.Sprintf("%d %s", code, http.StatusText(code)),
 		StatusCode:    code,
 		Proto:         "HTTP/1.1",
@@ -207,8 +211,36 @@ func receive(future uint32, request *http.Request) (*http.Response, error) {
 		Body:          io.NopCloser(bytes.NewReader(body)),
 		ContentLength: length,
 		Request:       request,
-	}, nil
+	}
+	if len(body) > 0 && shouldDecompress(response) {
+		decompress(response)
+	}
+	return response, nil
 }
+
+// shouldDecompress reports whether [http.Transport] would decompress the response.
+func shouldDecompress(response *http.Response) bool {
+	request := response.Request
+	return strings.EqualFold(response.Header.Get("Content-Encoding"), "gzip") &&
+		request.Header.Get("Accept-Encoding") == "" && request.Header.Get("Range") == "" &&
+		request.Method != http.MethodHead
+}
+
+// decompress replaces the body with a reader that decompresses it, or fails if it is not gzip.
+func decompress(response *http.Response) {
+	if reader, err := gzip.NewReader(response.Body); err == nil {
+		response.Body = reader
+	} else {
+		response.Body = io.NopCloser(failingReader{err})
+	}
+	response.Header.Del("Content-Encoding")
+	response.Header.Del("Content-Length")
+	response.ContentLength, response.Uncompressed = -1, true
+}
+
+type failingReader struct{ err error }
+
+func (reader failingReader) Read([]byte) (int, error) { return 0, reader.err }
 
 func readHeader(response uint32) http.Header {
 	fields, header := responseFields(response), http.Header{}
