@@ -284,6 +284,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             python!("oncue_entry/libraries/for_jwt.py"),
             python!("oncue_entry/libraries/for_sql.py"),
             python!("oncue_entry/libraries/for_sqlalchemy.py"),
+            python!("oncue_entry/libraries/for_sqlite.py"),
             python!("oncue_entry/libraries/for_threading.py"),
             python!("oncue_entry/libraries/for_threads.py"),
             python!("oncue_entry/libraries/for_urllib3.py"),

@@ -32,6 +32,7 @@ pub(super) fn passes_the_checks(scene: &Scene) {
         "files.late_imports",
         "files.rs256",
         "files.spreadsheet",
+        "files.sqlite",
         "files.temporary_files",
         "files.thread_pool",
         "files.time_formats",

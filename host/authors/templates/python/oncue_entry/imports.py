@@ -31,6 +31,7 @@ ADAPTED = {
     "oncue.sql": ".libraries.for_sql",
     "pytz": ".pytz_zones",
     "sqlalchemy": ".libraries.for_sqlalchemy",
+    "sqlite3.dbapi2": ".libraries.for_sqlite",
     "threading": ".libraries.for_threading",
     "urllib3.connection": ".libraries.for_urllib3",
     "zoneinfo": ".time_zones",
