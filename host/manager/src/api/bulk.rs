@@ -14,11 +14,13 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, Put, Settle, Unit};
 use oncue_store::{Browsed, MessageState, Page, Select, StoreError, Take};
 
+use super::dead_letters::group_of;
 use super::handle::{Handle, Messages};
 use super::messages::{ClaimedMessages, is_in_flight};
 use super::pending_puts::{RedrivenKeys, pending_key};
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
+use crate::contract::original_put::FirstId;
 use crate::queues::pending::settlement;
 use crate::queues::redriven::mark_redriven;
 use crate::queues::{Phase, QueueState, Settler};
@@ -84,8 +86,7 @@ impl Handle {
             let id = browsed.message.header.id;
             let is_move = matches!(disposition, Disposition::Move { .. });
             let record = browsed.message.dead_letter.as_deref().filter(|_| is_move);
-            let source = record.map(|it| it.queue.clone());
-            let group = source.zip(browsed.message.header.group.clone());
+            let group = record.and_then(|it| group_of(&browsed.message, it));
             // The group counts as busy until this message has been added to the unit.
             if let Some(group) = &group
                 && !busy_groups.insert(group.clone())
@@ -399,6 +400,7 @@ impl<'a> BulkUnit<'a> {
                 // again. With its old id, this one would overtake them.
                 let mut put = shared.replacement(message, to.clone())?;
                 put.dead_letter = record.take();
+                FirstId::carry_over(&message.header, &mut put.header);
                 redriven.add(to, &put.header, shared.now());
                 self.put_bytes += put.header.size;
                 self.puts.push(put);
@@ -416,6 +418,9 @@ impl<'a> BulkUnit<'a> {
                 put.due = letter.and_then(|it| it.due_after(shared.now()));
                 put.key = pending_key(message).cloned();
                 mark_redriven(&mut put.header);
+                // If the channel sets the message aside again, it gets an id behind the later dead
+                // letters of its group.
+                FirstId::carry_over(&message.header, &mut put.header);
                 Some(put)
             } else {
                 let mut put = shared.declared_replacement(&route.queue, message)?;

@@ -12,6 +12,7 @@ mod selection;
 mod skips;
 mod summary;
 
+pub(super) use self::selection::group_of;
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::names::{PluginName, QueueName};

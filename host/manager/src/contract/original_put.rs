@@ -4,6 +4,7 @@
 //! in a property. The property also names the message's current id, so it has no effect on another
 //! message to which an application copies it.
 
+use oncue_core::channel::envelope;
 use oncue_core::message::{Header, MessageId};
 use oncue_core::time::Timestamp;
 
@@ -78,7 +79,7 @@ impl FirstId {
     /// Stores this value in `header`, which has the message's new id. Does nothing if the message
     /// has no group.
     pub(crate) fn store(self, header: &mut Header) {
-        if header.group.is_none() {
+        if header.group.is_none() && envelope::group(header).is_none() {
             return;
         }
         let current = header.id;

@@ -75,6 +75,8 @@ impl DeadLetters<'_> {
             // An earlier request of the same command may have just returned a dead letter to its
             // backout queue, which renews its time of failure.
             filter.failed_before = None;
+            // A channel's dead letters of one group can have two origins.
+            filter.from = None;
             let mut cursor = None;
             for _ in 0..MAX_BULK_PAGES {
                 let page = self.handle.bulk_page(holder, cursor)?;

@@ -8,7 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_core::message::{Header, Sequence};
+use oncue_core::channel::envelope;
+use oncue_core::message::{DeadLetter, DeadLetterReason, Header, Sequence};
 use oncue_core::names::QueueName;
 
 use super::DeadLetterFilter;
@@ -34,6 +35,10 @@ struct Group {
     members: Vec<(Sequence, OriginalPut)>,
     oldest: Option<Sequence>,
     newest_copy: Option<Sequence>,
+    /// The oldest member that a redrive gives a new id on a transmission queue, and the newest that
+    /// returns there with its old id. The second would overtake the first.
+    oldest_renumbered: Option<Sequence>,
+    newest_unsent: Option<Sequence>,
     /// Whether a member has had another id.
     has_new_id: bool,
     /// Whether members were omitted because of [`MAX_MEMBERS`].
@@ -41,8 +46,13 @@ struct Group {
 }
 
 impl Group {
-    fn add(&mut self, header: &Header, has_room: bool) {
+    fn add(&mut self, header: &Header, record: &DeadLetter, has_room: bool) {
         let sequence = header.id.sequence;
+        if record.reason != DeadLetterReason::InDoubt && envelope::target(header).is_some() {
+            self.newest_unsent = self.newest_unsent.max(Some(sequence));
+        } else {
+            self.oldest_renumbered = Some(self.oldest_renumbered.unwrap_or(sequence).min(sequence));
+        }
         self.oldest = Some(self.oldest.map_or(sequence, |it| it.min(sequence)));
         if has_property(header, RESENT_FROM) {
             self.newest_copy = self.newest_copy.max(Some(sequence));
@@ -59,6 +69,9 @@ impl Group {
     fn is_uncertain(&self) -> bool {
         let mut pairs = self.members.iter().zip(self.members.iter().skip(1));
         self.newest_copy > self.oldest
+            || self
+                .oldest_renumbered
+                .is_some_and(|it| Some(it) < self.newest_unsent)
             || (self.has_new_id
                 && (self.is_truncated || pairs.any(|(first, next)| !first.1.precedes(next.1))))
     }
@@ -158,7 +171,7 @@ impl DeadLetters<'_> {
                     let latest = group_of(message, record).filter(|_| has_place);
                     for key in latest.into_iter().chain(first_group_of(message, record)) {
                         if let Some(group) = groups.get_mut(&key) {
-                            group.add(&message.header, count < MAX_MEMBERS);
+                            group.add(&message.header, record, count < MAX_MEMBERS);
                             count += 1;
                         }
                     }

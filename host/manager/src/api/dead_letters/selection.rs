@@ -22,7 +22,7 @@ pub(super) type MessageGroup = (QueueName, String);
 
 /// Returns the message's group. For a message that a channel could not send, that is the group at
 /// its destination.
-pub(super) fn group_of(message: &Message, record: &DeadLetter) -> Option<MessageGroup> {
+pub(in crate::api) fn group_of(message: &Message, record: &DeadLetter) -> Option<MessageGroup> {
     let header = &message.header;
     match &header.group {
         Some(name) => Some((record.queue.clone(), name.clone())),

@@ -12,7 +12,7 @@ use super::doubtful::Candidate;
 use crate::contract::channel::{BATCH_BYTES, ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::key_for;
-use crate::contract::original_put::FirstId;
+use crate::contract::original_put::{FirstId, OriginalPut};
 use crate::contract::port::{PutOptions, PutRequest};
 
 impl Sender<'_> {
@@ -210,7 +210,10 @@ impl Sender<'_> {
                 };
                 put.key = key_for(&request, 0, record.time);
                 record.pending = PendingPut::take_from(&mut put);
-            } else {
+            }
+            // The dead letters are in order, unless a message had already lost its place.
+            let is_addressed = envelope::target(&message.header).is_some();
+            if !is_addressed || OriginalPut::of(&message.header).has_new_id() {
                 FirstId::carry_over(&message.header, &mut put.header);
             }
             put.dead_letter = Some(record);

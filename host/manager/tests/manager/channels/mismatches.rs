@@ -5,6 +5,7 @@ use oncue_core::code::Code;
 use oncue_core::unit_of_work::{
     Disposition, OwnerId, RecordChange, RecordKind, Settle, StateWrite, Unit,
 };
+use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::amqp::options_of;
 use oncue_manager::contract::channel::ResetChoice::{Resend, SetAside};
 use oncue_manager::contract::home::MoveOrder;
@@ -197,8 +198,9 @@ fn a_reset_sets_aside_the_waiting_messages_of_a_group_in_order() {
     );
 }
 
-#[test]
-fn a_redrive_after_a_reset_keeps_the_order_of_messages_with_and_without_an_amqp_expiration() {
+/// Returns two sites after a reset has set aside a group of three messages. The second has an AMQP
+/// expiration, so its origin is the transmission queue.
+fn with_split_group() -> (Site, Site) {
     let (mut paris, mut berlin) = pair();
     paris.order("first", &mut berlin);
     paris.rig.put_with("orders@berlin", "1", in_group("g"));
@@ -212,10 +214,58 @@ fn a_redrive_after_a_reset_keeps_the_order_of_messages_with_and_without_an_amqp_
     let mut expiring = options_of(publication).unwrap();
     (expiring.group, expiring.persistent) = (Some("g".to_owned()), Some(true));
     paris.rig.put_with("orders@berlin", "2", expiring);
-    assert_eq!(paris.reset(SetAside), 2);
-    assert_eq!(paris.redrive(), 2);
-    paris.send_to(&mut berlin);
-    assert_eq!(arrived(&berlin, "orders"), ["first", "1", "2"]);
+    paris.rig.put_with("orders@berlin", "3", in_group("g"));
+    assert_eq!(paris.reset(SetAside), 3);
+    (paris, berlin)
+}
+
+fn redrive_with(site: &mut Site, filter: &DeadLetterFilter) -> u64 {
+    let (handle, holder) = (site.rig.handle.clone(), name(DEAD));
+    let redrive = handle.dead_letters().redrive(&holder, filter);
+    site.rig.ask(redrive).unwrap().done
+}
+
+#[test]
+fn a_group_with_two_origins_is_redriven_in_order() {
+    for origins in [&[][..], &["orders@berlin", "to.berlin"]] {
+        let (mut paris, mut berlin) = with_split_group();
+        for origin in origins {
+            let filter = DeadLetterFilter {
+                from: Some(name(origin)),
+                ..DeadLetterFilter::default()
+            };
+            assert_eq!(redrive_with(&mut paris, &filter), 1);
+        }
+        paris.redrive();
+        paris.send_to(&mut berlin);
+        assert_eq!(arrived(&berlin, "orders"), ["first", "1", "2", "3"]);
+    }
+}
+
+#[test]
+fn a_group_that_was_partly_set_aside_twice_is_not_redriven_out_of_order() {
+    for max in [1, 2] {
+        let (mut paris, _berlin) = with_split_group();
+        let filter = DeadLetterFilter {
+            max,
+            ..DeadLetterFilter::default()
+        };
+        assert_eq!(redrive_with(&mut paris, &filter), max as u64);
+        paris.cut();
+        paris.stop();
+        assert_eq!(paris.reset(SetAside), max as u64);
+        assert_eq!(paris.redrive(), 0);
+    }
+}
+
+#[test]
+fn a_refused_message_does_not_overtake_those_that_a_reset_set_aside() {
+    let (mut paris, mut berlin) = with_split_group();
+    *paris.wire.limit.lock() = Some((4000, "too-large"));
+    let large = "x".repeat(4000);
+    paris.rig.put_with("orders@berlin", &large, in_group("g"));
+    super::refusals::keep_sending(&mut paris, &mut berlin);
+    assert_eq!((paris.rig.depth(DEAD), paris.redrive()), (4, 0));
 }
 
 #[test]

@@ -20,7 +20,7 @@ fn large() -> String {
 }
 
 /// Sends through several rounds of retries.
-fn keep_sending(paris: &mut Site, berlin: &mut Site) {
+pub(super) fn keep_sending(paris: &mut Site, berlin: &mut Site) {
     for _ in 0..20 {
         paris.send_to(berlin);
         paris.rig.advance(600_000);
