@@ -109,6 +109,12 @@ pub fn group(header: &Header) -> Option<&str> {
     part(header, GROUP)
 }
 
+/// Returns the time to live that [`defer_expiry`] postponed, if any.
+#[must_use]
+pub fn ttl(header: &Header) -> Option<Millis> {
+    part(header, TTL)?.parse().ok()
+}
+
 /// Returns whether [`seal`] moved a delay to the message's properties that lasts beyond `now`.
 #[must_use]
 pub fn is_delayed(header: &Header, now: Timestamp) -> bool {

@@ -20,6 +20,7 @@ use super::overflow::Overflowing;
 use super::salvage::{Salvaged, salvage};
 use crate::contract::channel::SenderRights;
 use crate::contract::death_history;
+use crate::contract::declared::Loss;
 use crate::contract::error::ApiError;
 use crate::contract::original_put::FirstId;
 use crate::contract::port::PutRequest;
@@ -29,6 +30,7 @@ use crate::queues::ManagerState;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 use crate::queues::channel::repeats::Repeat;
 use crate::queues::homes::moving;
+use crate::queues::redriven::is_marked;
 use crate::queues::route::Route;
 
 /// The reason why a received message is not put on its destination queue.
@@ -63,6 +65,8 @@ pub(super) struct Arrivals<'a> {
     /// The number of puts collected so far, by queue.
     added: BTreeMap<QueueName, u64>,
     expired: u64,
+    /// The redriven or resent messages that expired in transit, with their ids at the sender.
+    lost: Vec<(QueueName, MessageId)>,
     /// The messages that were dropped as duplicates, with their ids at the sender.
     repeats: Vec<(MessageId, Repeat)>,
     /// The batch's arrival time. Each message carries its delay and expiry as durations, which are
@@ -85,6 +89,7 @@ impl<'a> Arrivals<'a> {
             groups: BlockedGroups::new(shared, from),
             added: BTreeMap::new(),
             expired: 0,
+            lost: Vec::new(),
             repeats: Vec::new(),
             arrival: shared.now(),
         }
@@ -111,6 +116,10 @@ impl<'a> Arrivals<'a> {
             // The expiry sweep decides whether an expired dead letter is kept.
             if carried.expiry == Some(0) && carried.dead_letter.is_none() {
                 self.expired += 1;
+                let queue = self.shared.localized(&carried.to);
+                if is_marked(&carried.properties) && self.rights.queues.has(&queue) {
+                    self.lost.push((queue, carried.id));
+                }
                 continue;
             }
             self.shared.check_no_switch(&carried.to)?;
@@ -417,11 +426,16 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
-    /// Updates the metrics and logs the dropped duplicates, after the batch has been committed.
+    /// Updates the metrics and reports the dropped messages, after the batch has been committed.
     pub(super) fn count(self) {
         for (id, repeat) in &self.repeats {
             let log = &self.shared.channels.repeats;
             log.report(self.from, *id, repeat, self.arrival);
+        }
+        for (queue, id) in &self.lost {
+            tracing::warn!(%queue, sender = %self.from, message_id = %id,
+                "a redriven or resent message expired before its channel could deliver it");
+            (self.shared.declared.losses).note(queue, Loss::RedrivenExpired, self.arrival);
         }
         let metrics = &self.shared.metrics;
         for (queue, count) in self.added {

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use oncue_core::channel::envelope;
 use oncue_core::message::{Header, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
@@ -49,15 +50,17 @@ impl RedrivenRange {
     }
 }
 
-fn is_marked(header: &Header) -> bool {
-    let mut names = header.properties.iter().map(|(name, _)| name);
+/// Returns whether a message with these properties was resent, or may have been redriven.
+pub(crate) fn is_marked(properties: &[(String, String)]) -> bool {
+    let mut names = properties.iter().map(|(name, _)| name);
     names.any(|name| name == RESENT_FROM || name == REPORT_EXPIRY)
 }
 
 /// Marks the copy of a redriven message, so that any queue manager reports its expiry. Does nothing
 /// if the copy cannot expire.
 pub(crate) fn mark_redriven(copy: &mut Header) {
-    if copy.expires.is_none_or(Timestamp::is_never) || is_marked(copy) {
+    let can_expire = copy.expires.is_some_and(|it| !it.is_never()) || envelope::ttl(copy).is_some();
+    if !can_expire || is_marked(&copy.properties) {
         return;
     }
     let mark = (REPORT_EXPIRY.to_owned(), "true".to_owned());
@@ -77,7 +80,12 @@ pub(crate) struct Redriven(Mutex<BTreeMap<QueueName, RedrivenRange>>);
 impl Redriven {
     /// Records that a message is about to be redriven to `queue`.
     pub(crate) fn add(&self, queue: &QueueName, header: &Header, now: Timestamp) {
-        let Some(until) = header.expires.filter(|end| !end.is_never()) else {
+        let deferred = || envelope::ttl(header).map(|ttl| now.after(ttl));
+        let Some(until) = header
+            .expires
+            .or_else(deferred)
+            .filter(|end| !end.is_never())
+        else {
             return;
         };
         let (first, last) = (header.id.sequence, header.id.sequence);
@@ -106,7 +114,7 @@ impl Redriven {
     pub(crate) fn covers(&self, queue: &QueueName, header: &Header) -> bool {
         let range = self.0.lock().get(queue).copied();
         range.is_some_and(|it| (it.first..=it.last).contains(&header.id.sequence))
-            || is_marked(header)
+            || is_marked(&header.properties)
     }
 
     /// Removes the outdated ranges and returns the others.

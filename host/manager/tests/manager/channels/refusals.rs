@@ -130,6 +130,28 @@ fn the_receiver_reports_the_expiry_of_a_message_that_the_sender_redrove() {
 }
 
 #[test]
+fn the_receiver_reports_a_redriven_message_that_expired_in_an_unconfirmed_batch() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("first", &mut berlin);
+    let expiring = PutOptions {
+        expiry: Some(60_000),
+        ..PutOptions::default()
+    };
+    paris.rig.put_with("orders@berlin", "m", expiring);
+    paris.cut();
+    paris.stop();
+    paris.reset(ResetChoice::SetAside);
+    paris.send_to(&mut berlin);
+    assert_eq!(paris.redrive(), 1);
+    paris.cut();
+    paris.rig.advance(600_000);
+    keep_sending(&mut paris, &mut berlin);
+    assert_eq!(arrived(&berlin, "orders"), ["first"]);
+    berlin.rig.advance(2_000);
+    assert!(berlin.rig.alarm("messages-dropped").is_some());
+}
+
+#[test]
 fn a_delay_that_applies_at_the_receiver_cannot_be_released_at_the_sender() {
     let (mut paris, _berlin) = pair();
     paris.stop();
