@@ -60,8 +60,9 @@ impl SearchText {
             &header.put_by,
         ];
         let properties = header.text_properties();
-        let is_hidden = |name: &str| self.skips_queue_names && envelope::is_private(name);
-        let mut properties = properties.iter().filter(|(name, _)| !is_hidden(name));
+        let mut properties = properties
+            .iter()
+            .filter(|(name, _)| !envelope::is_private(name));
         has(&header.id.to_string())
             || fields.into_iter().flatten().any(|field| has(field))
             || properties.any(|(name, value)| has(&format!("{name}={value}")))

@@ -237,8 +237,8 @@ pub(crate) fn message(identity: &Identity, message: &mut Message) {
         && !identity.may(Right::Observe)
     {
         hide_names(identity, record);
-        envelope::redact(&mut message.header);
     }
+    envelope::redact(&mut message.header);
 }
 
 fn hide_names(identity: &Identity, record: &mut DeadLetter) {

@@ -2,6 +2,7 @@
 //!
 //! The opposite direction is [`for_consumer`].
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::amqp::names::MAX_AMQP_NAME;
@@ -9,6 +10,7 @@ use oncue_core::amqp::{
     BCC, CC, DELAY, FieldValue, IDEMPOTENCY_KEY, MAX_EXPIRATION, Properties, Publication, RawValue,
     correlation_bytes, correlation_text,
 };
+use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::message::{Header, MAX_PRIORITY};
 use oncue_core::names::QueueName;
@@ -37,7 +39,15 @@ pub fn for_consumer(header: &Header, queue: &QueueName) -> Publication {
     // Consumers often retry a message by republishing it unchanged, so headers that would break
     // such a publish are renamed or removed. For example, `CC` and `BCC` must be arrays, not
     // strings.
-    let mut publication = Publication::of(header, queue);
+    let mut header = Cow::Borrowed(header);
+    if header
+        .properties
+        .iter()
+        .any(|(name, _)| envelope::is_private(name))
+    {
+        envelope::redact(header.to_mut());
+    }
+    let mut publication = Publication::of(&header, queue);
     for (name, value) in &header.properties {
         let renamed = match name.as_str() {
             CC => CC_PROPERTY,

@@ -2,6 +2,7 @@
 
 use oncue_access::audit::Entry;
 use oncue_access::identity::{ExchangeRight, Right};
+use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::exchange::ExchangeName;
 use oncue_core::message::MessageId;
@@ -68,6 +69,7 @@ impl DeadLetterReader {
         if let Some(record) = &mut browsed.message.dead_letter {
             self.redactor.apply(record);
         }
+        envelope::redact(&mut browsed.message.header);
     }
 }
 

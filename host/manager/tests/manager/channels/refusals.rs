@@ -277,6 +277,8 @@ fn a_redacted_envelope_keeps_only_its_destination() {
     receive_dead_letter(&mut paris, "orders@berlin");
     let mut header = paris.rig.browse("to.berlin").remove(0).message.header;
     assert!(envelope::record(&header).is_some());
+    let delivered = oncue_manager::contract::amqp::for_consumer(&header, &name(DEAD));
+    assert!(delivered.header("oncue-transmit-record").is_none());
     envelope::redact(&mut header);
     let target = (envelope::TARGET.to_owned(), "orders@berlin".to_owned());
     assert_eq!(header.properties, [target]);
