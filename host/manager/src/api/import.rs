@@ -360,6 +360,10 @@ impl DeadLetters<'_> {
         header.put_time = letter.put_time.map_or(now, past);
         header.expires = letter.expires.map(|end| skew.to_steady(end));
         header.hop_count = letter.hop_count;
+        // The requester matches the reply by the original's id. An AMQP publisher never learns it.
+        if header.correlation_id.is_none() && header.reply_to.is_some() && header.amqp.is_none() {
+            header.correlation_id = Some(letter.id.to_string());
+        }
         // A redrive keeps the priority, so it must be on the scale that the source queue has here.
         let origin = self.shared.localized(&letter.record.queue);
         if let Some(source) = self.shared.queue_state(&origin) {

@@ -69,3 +69,16 @@ async fn a_dead_letter_that_a_channel_could_not_send_is_refused_with_a_safe_fix(
         "{text}"
     );
 }
+
+#[tokio::test]
+async fn an_imported_request_is_correlated_by_its_old_id() {
+    let server = started().await;
+    let mut import = export(&json!({}));
+    import["messages"][0]["reply-to"] = json!("r");
+    server
+        .json("POST", &format!("{DEAD}/import"), import)
+        .await
+        .is(200);
+    let page = server.get(&format!("{DEAD}/messages")).await.json();
+    assert_eq!(page["messages"][0]["correlation-id"], "1".repeat(24));
+}
