@@ -128,6 +128,7 @@ pub fn run(
             Ok(note) => report.confirm(note, evidence.unchecked()),
             Err(doubt) => report.doubt_fix(doubt),
         }
+        report.notes.extend(rebuild_note(recorded, &bench));
     } else {
         report.doubt_failure(failure_doubt(recorded, &tried, &evidence));
     }
@@ -148,6 +149,14 @@ pub fn run(
         true => Ok(()),
         false => Err(Failure::new(Exit::Failed, "")),
     }
+}
+
+/// Returns a note if rebuilding the component may have been enough to make the replay succeed.
+fn rebuild_note(recorded: &Recording, bench: &Bench) -> Option<String> {
+    if bench.plugin.version.digest == recorded.component.digest {
+        return None;
+    }
+    seeds::hash_seed_note(&std::fs::read(&bench.plugin.component).ok()?)
 }
 
 /// Returns the reason why the change in `tried` may avoid the replayed failure on a host.

@@ -35,6 +35,9 @@ const MAX_MONOTONIC_SHIFT: u64 = 1_000_000;
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
+/// The name of the runtime module that componentize-py adds to every component that it builds.
+const PYTHON_MARKER: &[u8] = b"componentize_py_runtime";
+
 /// The result of replaying a recorded failure with the new plugin version and one random seed.
 pub(super) enum Attempt {
     Succeeded,
@@ -94,6 +97,20 @@ pub(super) fn may_be_seeded(recording: &Recording) -> bool {
         && recording.clocks.wall.is_empty()
         && recording.clocks.monotonic.is_empty()
         && recording.notes.is_empty())
+}
+
+/// Returns a warning for the success of `component`, a new build, if it is a Python component.
+///
+/// CPython picks its hash seed during the build, and componentize-py does not pass `PYTHONHASHSEED`
+/// on. The seed is part of the snapshot, so a replay can neither restore nor vary it.
+pub(super) fn hash_seed_note(component: &[u8]) -> Option<String> {
+    let mut windows = component.windows(PYTHON_MARKER.len());
+    windows.any(|bytes| bytes == PYTHON_MARKER).then(|| {
+        "each Python build has its own hash seed, which a replay cannot vary; if the failure \
+         depends on the order of a set or on hash(), this build may succeed by chance, even with \
+         unchanged source; use sorted() wherever the order of a set matters"
+            .to_owned()
+    })
 }
 
 /// Returns a copy of the recording that gives the handler different random numbers. The random
@@ -168,6 +185,13 @@ mod tests {
 
     fn fails_every(period: u32) -> Option<impl Fn(u32) -> bool> {
         Some(move |seed: u32| seed.is_multiple_of(period))
+    }
+
+    #[test]
+    fn only_a_python_build_gets_a_note_about_its_hash_seed() {
+        let note = hash_seed_note(b"\0asm libcomponentize_py_runtime.so");
+        assert!(note.is_some_and(|note| note.contains("hash seed")));
+        assert_eq!(hash_seed_note(b"\0asm quickjs"), None);
     }
 
     #[test]
