@@ -151,6 +151,10 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     kit.fails("unawaited", "", "a promise; await it (handler.ts:");
     kit.fails("unread", "a b", "read its contents first");
     kit.fails("uncalled", "", "JSON cannot hold a function");
+    kit.fails("array-entry", "c-7", "an array with the named entry");
+    kit.fails("array-entry", "5000000000", "an array with the named entry");
+    kit.puts("match", "1a", r#"{"found":["a","a"]}"#);
+    kit.fails("symbol", "", "JSON cannot hold a symbol");
     kit.fails("data-view", "", "JSON cannot hold a DataView");
     kit.fails("inherited-put", "", "priority must be a whole number");
     kit.fails("inherited-get", "", "correlationId must be a string");

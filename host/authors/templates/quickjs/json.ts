@@ -76,6 +76,49 @@ function checkContents(part: object, others: Refused, refuse: (what: string) => 
   }
 }
 
+/** Returns whether `key` is metadata that the engine or a library added to `array`. */
+function isMetadata(array: Record<string, unknown> & unknown[], key: string): boolean {
+  const entry = array[key];
+  switch (key) {
+    // A regular expression's match has these entries.
+    case "index":
+    case "input":
+    case "indices":
+      return typeof array.index === "number" && typeof array.input === "string";
+    // In a match and in its `indices`, the named groups repeat elements of the array.
+    case "groups":
+      return (
+        typeof entry === "object" &&
+        entry !== null &&
+        Object.values(entry).every((it) => it === undefined || array.includes(it))
+      );
+    // JSONata flags its results.
+    case "sequence":
+    case "keepSingleton":
+    case "outerWrapper":
+      return entry === true && array.sequence === true;
+    // d3-dsv lists the names in a CSV file's header.
+    case "columns":
+      return Array.isArray(entry) && entry.every((it) => typeof it === "string");
+    default:
+      return false;
+  }
+}
+
+/** Returns the key of an entry with data that JSON would drop, because the key is not an index. */
+function namedEntry(array: unknown[]): string | undefined {
+  const keys = Object.keys(array);
+  // Indexes are listed first, so an array whose last key is its last index has no other entries.
+  if (array.length > 0 && keys[keys.length - 1] === `${array.length - 1}`) return undefined;
+  const entries = array as Record<string, unknown> & unknown[];
+  return keys.find((key) => {
+    const index = Number(key) >>> 0;
+    if (index < array.length && String(index) === key) return false;
+    const isData = entries[key] !== undefined && typeof entries[key] !== "function";
+    return isData && !isMetadata(entries, key);
+  });
+}
+
 const { rawJSON } = JSON as JSON & { rawJSON(text: string): unknown };
 
 /**
@@ -95,12 +138,18 @@ export function toJson(value: unknown, others: Refused = [], keepsNumbers = fals
       if (!Number.isFinite(part)) refuse(`${part}${at(key)}`);
       return keepsNumbers && Math.abs(part) >= 2 ** 53 ? rawJSON(part.toExponential()) : part;
     }
+    if (typeof part === "symbol") refuse(`a symbol${at(key)}; use a string`);
     // The result of a `toJSON` method may still contain that method.
     if (typeof part === "function" && key !== "toJSON") refuse(`a function${at(key)}; call it`);
     if (typeof part === "object" && part !== null) {
       const kind: unknown = Object.getPrototypeOf(part);
-      const isPlain = kind === Object.prototype || kind === Array.prototype;
-      if (isPlain) return part;
+      if (kind === Object.prototype) return part;
+      // Subclasses are not checked, because libraries keep their own fields in them.
+      if (kind === Array.prototype) {
+        const name = namedEntry(part as unknown[]);
+        if (name === undefined) return part;
+        refuse(`an array with the named entry "${name}"${at(key)}; use an object`);
+      }
       if (part instanceof Number) return checked.call(this, key, Number(part));
       checkContents(part, others, refuse);
     }
