@@ -60,7 +60,7 @@ impl FirstId {
         })
     }
 
-    fn id(self) -> Option<MessageId> {
+    pub(crate) fn id(self) -> Option<MessageId> {
         match self {
             Self::Current(id) | Self::Exact(id) | Self::Inexact(id) => Some(id),
             Self::Unknown => None,

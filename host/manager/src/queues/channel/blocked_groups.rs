@@ -9,12 +9,13 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use oncue_core::message::{DeadLetterReason, MessageId};
+use oncue_core::message::{DeadLetterReason, Header, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};
 use oncue_store::StoreError;
 
 use super::write_row;
+use crate::contract::original_put::FirstId;
 use crate::queues::ManagerState;
 
 /// The state namespace that stores the records of blocked message groups. No plugin can have this
@@ -243,6 +244,28 @@ impl<'a> BlockedGroups<'a> {
         group: Group<'_>,
     ) -> Result<Option<Blocker>, StoreError> {
         Ok(self.row(group.outgoing_key())?.blocker)
+    }
+
+    /// Returns whether the redriven message `header` entered `group` before every dead letter that
+    /// blocks the group's outgoing messages, although its new id is higher.
+    pub(crate) fn precedes_outgoing(
+        &mut self,
+        group: Group<'_>,
+        header: &Header,
+    ) -> Result<bool, StoreError> {
+        let first_id = |it: &Header| FirstId::of(it.id, &it.properties).id();
+        let Some(own) = first_id(header).filter(|it| *it != header.id) else {
+            return Ok(false);
+        };
+        let store = &self.shared.store;
+        for id in &self.row(group.outgoing_key())?.listed {
+            let is_later = |it: MessageId| it.origin == own.origin && it.sequence > own.sequence;
+            let found = store.find(&QueueName::dead_letter(), *id)?;
+            if found.is_some_and(|it| !first_id(&it.message.header).is_some_and(is_later)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Blocks the outgoing messages of `group`, so that they cannot overtake the dead letter

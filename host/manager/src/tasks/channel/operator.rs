@@ -9,11 +9,13 @@ use oncue_core::unit_of_work::{Disposition, PendingPut, Unit};
 
 use super::Sender;
 use super::doubtful::Candidate;
+use super::refusals::group_of;
 use crate::contract::channel::{BATCH_BYTES, ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::key_for;
 use crate::contract::original_put::{FirstId, OriginalPut};
 use crate::contract::port::{PutOptions, PutRequest};
+use crate::queues::channel::blocked_groups::{BlockedGroups, Group};
 
 impl Sender<'_> {
     /// Performs an operator's action on the channel, and returns the number of messages moved to
@@ -156,6 +158,17 @@ impl Sender<'_> {
         Ok(())
     }
 
+    /// Returns whether the new id of `message` as a dead letter may misstate its position in its
+    /// group. That is so if it was redriven while later members stayed dead letters.
+    fn may_be_out_of_order(&self, message: &Message) -> Result<bool, ApiError> {
+        let Some((queue, name)) = &group_of(message) else {
+            return Ok(true);
+        };
+        let mut groups = BlockedGroups::new(self.shared, &self.channel.name);
+        let blocker = groups.outgoing_blocker(Group { queue, name })?;
+        Ok(blocker.is_some() || OriginalPut::of(&message.header).has_new_id())
+    }
+
     async fn set_aside(
         &self,
         messages: &[Message],
@@ -211,9 +224,7 @@ impl Sender<'_> {
                 put.key = key_for(&request, 0, record.time);
                 record.pending = PendingPut::take_from(&mut put);
             }
-            // The dead letters are in order, unless a message had already lost its place.
-            let is_addressed = envelope::target(&message.header).is_some();
-            if !is_addressed || OriginalPut::of(&message.header).has_new_id() {
+            if self.may_be_out_of_order(message)? {
                 FirstId::carry_over(&message.header, &mut put.header);
             }
             put.dead_letter = Some(record);

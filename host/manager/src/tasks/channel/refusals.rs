@@ -158,7 +158,9 @@ impl Sender<'_> {
             let (group, sequence) = (Group { queue, name }, message.header.id.sequence);
             let oldest = groups.outgoing_blocker(group)?;
             // A redriven message is not held back by later members that are still dead letters.
-            if let Some(oldest) = oldest.filter(|oldest| oldest.id.sequence < sequence) {
+            if let Some(oldest) = oldest.filter(|oldest| oldest.id.sequence < sequence)
+                && !groups.precedes_outgoing(group, &message.header)?
+            {
                 groups.block_outgoing(group, blocker(message))?;
                 let detail = format!(
                     "the message is blocked to keep its group in order. The earlier message \

@@ -266,6 +266,45 @@ fn a_refused_message_does_not_overtake_those_that_a_reset_set_aside() {
     paris.rig.put_with("orders@berlin", &large, in_group("g"));
     super::refusals::keep_sending(&mut paris, &mut berlin);
     assert_eq!((paris.rig.depth(DEAD), paris.redrive()), (4, 0));
+
+    *paris.wire.limit.lock() = None;
+    redrive_one_by_one(&mut paris, &mut berlin, &[0, 1, 2, 3]);
+    assert_eq!(arrived(&berlin, "orders"), ["first", "1", "2", "3", &large]);
+}
+
+/// Redrives and sends each dead letter by id. `order` has their indexes in arrival order.
+fn redrive_one_by_one(paris: &mut Site, berlin: &mut Site, order: &[usize]) {
+    let letters = paris.store.earliest(&name(DEAD), 10, 1 << 20).unwrap();
+    for index in order {
+        let filter = DeadLetterFilter {
+            ids: vec![letters[*index].message.header.id],
+            ..DeadLetterFilter::default()
+        };
+        assert_eq!(redrive_with(paris, &filter), 1);
+        super::refusals::keep_sending(paris, berlin);
+    }
+}
+
+#[test]
+fn a_refused_message_that_was_redriven_and_set_aside_keeps_its_position() {
+    let (mut paris, mut berlin) = pair();
+    *paris.wire.limit.lock() = Some((4000, "too-large"));
+    let large = "x".repeat(4000);
+    for body in [&large, "2"] {
+        paris.rig.put_with("orders@berlin", body, in_group("g"));
+    }
+    super::refusals::keep_sending(&mut paris, &mut berlin);
+    *paris.wire.limit.lock() = None;
+    let first = DeadLetterFilter {
+        max: 1,
+        ..DeadLetterFilter::default()
+    };
+    assert_eq!(redrive_with(&mut paris, &first), 1);
+    paris.cut();
+    paris.stop();
+    assert_eq!((paris.reset(SetAside), paris.redrive()), (1, 0));
+    redrive_one_by_one(&mut paris, &mut berlin, &[1, 0]);
+    assert_eq!(arrived(&berlin, "orders"), [&large, "2"]);
 }
 
 #[test]
