@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use oncue_core::channel::envelope;
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::target::Wanted;
@@ -197,6 +198,7 @@ impl LiveSession {
         mut message: Message,
         fresh: bool,
     ) -> Arc<Delivered> {
+        envelope::redact(&mut message.header);
         let threshold = from.attributes.load().backout_threshold;
         let failed = message.attempts.backout_count;
         Arc::new(Delivered {

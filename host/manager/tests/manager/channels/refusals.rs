@@ -6,7 +6,7 @@ use oncue_core::time::Timestamp;
 use oncue_manager::api::{DeadLetterFilter, Edit, OriginalAction};
 use oncue_manager::contract::channel::ResetChoice;
 use oncue_manager::contract::link::{decode, encode};
-use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::port::{Got, PutOptions};
 use oncue_manager::contract::transfer::Transfer;
 
 use super::groups::{arrived, in_group};
@@ -282,6 +282,24 @@ fn a_redacted_envelope_keeps_only_its_destination() {
     envelope::redact(&mut header);
     let target = (envelope::TARGET.to_owned(), "orders@berlin".to_owned());
     assert_eq!(header.properties, [target]);
+}
+
+#[test]
+fn a_handler_of_dead_letters_gets_no_private_part_of_an_envelope() {
+    let (mut paris, mut berlin) = pair();
+    *paris.wire.limit.lock() = Some((LIMIT, "too-large"));
+    receive_dead_letter(&mut paris, "orders@berlin");
+    keep_sending(&mut paris, &mut berlin);
+    paris.rig.trigger_plugin("p", &[], &[("in", &[])]);
+    paris
+        .rig
+        .define(DEAD, &[("process", "p"), ("trigger", "first")]);
+    let task = paris.rig.task_of(DEAD);
+    let Got::Message(input) = paris.rig.get(&task) else {
+        panic!("a message is there");
+    };
+    let header = &input.message.header;
+    assert!(envelope::target(header).is_some() && envelope::record(header).is_none());
 }
 
 #[test]
