@@ -114,7 +114,10 @@ impl<'a> Arrivals<'a> {
     ) -> Result<Option<MessageId>, ApiError> {
         for carried in &batch.messages {
             // The expiry sweep decides whether an expired dead letter is kept.
-            if carried.expiry == Some(0) && carried.dead_letter.is_none() {
+            if carried.expiry == Some(0)
+                && carried.dead_letter.is_none()
+                && !self.has_dead_letter_exchange(&carried.to)
+            {
                 self.expired += 1;
                 let queue = self.shared.localized(&carried.to);
                 if is_marked(&carried.properties) && self.rights.queues.has(&queue) {
@@ -217,6 +220,14 @@ impl<'a> Arrivals<'a> {
             faults
         });
         Ok((put, faults))
+    }
+
+    /// Returns whether `queue` passes its expired messages on, as a delay queue does.
+    fn has_dead_letter_exchange(&self, queue: &QueueName) -> bool {
+        let state = self.shared.queue_state(&self.shared.localized(queue));
+        state.is_some_and(|state| {
+            (state.declaration()).is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
+        })
     }
 
     /// Fails if `queue` is still being moved from the sending queue manager to this one.

@@ -432,7 +432,10 @@ impl<'a> BulkUnit<'a> {
                 return Ok(());
             };
             put.dead_letter = record.take();
+            // The message's time to live has begun, so addressing it must not restart that time.
+            let expires = put.header.expires.take();
             route.address(&mut put);
+            put.header.expires = expires;
             if is_remote {
                 // A route to `QUEUE@MANAGER` forwards no key, but a redrive must. The key may have
                 // been meant for the queue's home, wherever that is now.

@@ -196,6 +196,44 @@ fn an_expiration_starts_at_the_destination_queue() {
 }
 
 #[test]
+fn a_message_that_expires_in_an_unconfirmed_batch_reaches_the_dead_letter_exchange() {
+    let (mut paris, mut berlin) = pair();
+    declare_delay(&mut berlin, "wait", "orders");
+    paris.order("first", &mut berlin);
+    let expiring = PutOptions {
+        expiry: Some(3_000),
+        ..PutOptions::default()
+    };
+    paris.rig.put_with("wait@berlin", "m", expiring);
+    paris.cut();
+    paris.rig.advance(600_000);
+    super::refusals::keep_sending(&mut paris, &mut berlin);
+    expire(&mut berlin, 4_000);
+    assert_eq!(berlin.rig.bodies("orders"), ["first", "m"]);
+}
+
+#[test]
+fn a_redrive_to_another_manager_does_not_restart_an_expiration() {
+    let (mut paris, mut berlin) = pair();
+    paris
+        .rig
+        .plugin("p", &[], &[("orders", &[("backout-threshold", "1")])]);
+    let properties = Properties {
+        expiration: Some(b"20000"),
+        ..Properties::default()
+    };
+    let sent = Publication::new("shop", "key", &properties.encode()).unwrap();
+    paris.rig.put_with("orders", "m", options_of(sent).unwrap());
+    paris.rig.run(|_| crate::values::retry());
+    paris.rig.define("orders", &[("home", "berlin")]);
+    paris.rig.advance(16_000);
+    assert_eq!(paris.redrive(), 1);
+    paris.send_to(&mut berlin);
+    let expires = only_header(&berlin.rig, "orders").expires.unwrap();
+    assert_eq!(expires.since(berlin.rig.handle.now()), 4_000);
+}
+
+#[test]
 fn a_death_history_survives_a_channel_and_distinguishes_queues_of_the_same_name() {
     let (mut paris, mut berlin) = pair();
     declare_delay(&mut paris, "wait", "amq.remote.wait@berlin");
