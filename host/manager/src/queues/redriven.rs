@@ -60,16 +60,23 @@ pub(crate) fn is_marked(properties: &[(String, String)]) -> bool {
 /// if the copy cannot expire.
 pub(crate) fn mark_redriven(copy: &mut Header) {
     let can_expire = copy.expires.is_some_and(|it| !it.is_never()) || envelope::ttl(copy).is_some();
-    if !can_expire || is_marked(&copy.properties) {
+    if can_expire {
+        mark_properties(&mut copy.properties);
+    }
+}
+
+/// Adds the property that makes any queue manager report a message's expiry, if there is room.
+pub(crate) fn mark_properties(properties: &mut Vec<(String, String)>) {
+    if is_marked(properties) {
         return;
     }
     let mark = (REPORT_EXPIRY.to_owned(), "true".to_owned());
-    let all = copy.properties.iter().chain([&mark]);
+    let all = properties.iter().chain([&mark]);
     let bytes: usize = all.map(|(name, value)| name.len() + value.len()).sum();
     // A receiver would dead-letter a message that exceeds the limits.
-    if copy.properties.len() < MAX_PROPERTIES && bytes <= MAX_PROPERTY_BYTES {
+    if properties.len() < MAX_PROPERTIES && bytes <= MAX_PROPERTY_BYTES {
         // The last properties may be a channel's envelope.
-        copy.properties.insert(0, mark);
+        properties.insert(0, mark);
     }
 }
 

@@ -13,6 +13,7 @@ use super::task::Task;
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::reply::{REPLY_LIFETIME, is_reply_queue};
 use crate::contract::task::Delivered;
+use crate::queues::redriven::mark_properties;
 
 /// A handler's output queue, and the largest message that the queue accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +88,10 @@ impl Task {
         let expiry = (self.shared.inherited_expiry(&message.queue, header))
             .filter(|at| !is_reply_lifetime(message, *at))
             .map(|at| at.since(now));
+        // The host keeps a dead letter that expires, but the copy is an ordinary message.
+        if expiry.is_some() && message.message.dead_letter.is_some() {
+            mark_properties(&mut properties);
+        }
         let options = PutOptions {
             correlation_id: match is_awaited {
                 true => Some(correlation(header)),

@@ -79,8 +79,9 @@ impl Loss {
                  the queue's length limit"
             }
             Self::RedrivenExpired => {
-                "the message expired, probably after a redrive or a resend, or because its expiry \
-                 time came from an outdated definition"
+                "the message expired, probably after a redrive or a resend, or after a handler \
+                 forwarded it as a dead letter, or because its expiry time came from an outdated \
+                 definition"
             }
         }
     }

@@ -1,7 +1,9 @@
 //! Dead letters that expire after a redrive.
 
+use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::contract::port::Got;
 
 use super::{STEP, fail_all, pass, reject, served};
 use crate::rig::Rig;
@@ -50,4 +52,23 @@ fn a_later_message_that_expires_is_not_reported_as_redriven() {
     pass(&mut rig, 6, &mut |_| {});
     assert_eq!(rig.depth("q"), 0);
     assert!(rig.alarm("messages-dropped").is_none());
+}
+
+#[test]
+fn the_forwarded_copy_of_a_dead_letter_raises_an_alarm_when_it_expires() {
+    let mut rig = served(&[("default-expiry", "20s"), ("backout-queue", "failed")]);
+    rig.define("parked", &[("trigger", "none")]);
+    rig.define("failed", &[]);
+    rig.put("q", "m");
+    fail_all(&mut rig, reject);
+    rig.trigger_plugin("p", &[("grants.put", "parked")], &[("failed", &[])]);
+    let task = rig.task_of("failed");
+    let Got::Message(input) = rig.get(&task) else {
+        panic!("a message is there");
+    };
+    task.forward(&input, &name("parked")).unwrap();
+    rig.end(&task, CallEnd::Ok);
+    pass(&mut rig, 6, &mut |_| {});
+    let alarm = rig.alarm("messages-dropped").expect("an alarm");
+    assert_eq!(alarm.queue, Some(name("parked")));
 }
