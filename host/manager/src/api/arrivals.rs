@@ -152,6 +152,10 @@ impl<'a> Arrivals<'a> {
                 Err(Obstacle::Lasting(reason, why)) => self.turn_away(&mut put, reason, why)?,
                 Err(Obstacle::Unreadable(error)) => return Err(error.into()),
             }
+            if carried.expiry == Some(0) {
+                // A declared queue would extend this time, as it does for a publisher's TTL of 0.
+                put.header.expires = Some(self.arrival);
+            }
             self.puts.push(put);
         }
         Ok(None)

@@ -213,6 +213,28 @@ fn a_message_that_expires_in_an_unconfirmed_batch_reaches_the_dead_letter_exchan
 }
 
 #[test]
+fn a_message_that_expired_in_an_unconfirmed_batch_reaches_no_handler() {
+    let (mut paris, mut berlin) = pair();
+    declare_delay(&mut berlin, "wait", "orders");
+    berlin.rig.plugin("p", &[], &[("in", &[])]);
+    berlin
+        .rig
+        .define("wait", &[("process", "p"), ("trigger", "first")]);
+    paris.order("first", &mut berlin);
+    let expiring = PutOptions {
+        expiry: Some(3_000),
+        ..PutOptions::default()
+    };
+    paris.rig.put_with("wait@berlin", "m", expiring);
+    paris.cut();
+    paris.rig.advance(600_000);
+    super::refusals::keep_sending(&mut paris, &mut berlin);
+    assert_eq!(berlin.rig.run_all(), [""; 0]);
+    expire(&mut berlin, 4_000);
+    assert_eq!(berlin.rig.bodies("orders"), ["first", "m"]);
+}
+
+#[test]
 fn a_redrive_to_another_manager_does_not_restart_an_expiration() {
     let (mut paris, mut berlin) = pair();
     paris
