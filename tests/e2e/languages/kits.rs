@@ -381,6 +381,9 @@ fn go_loses_no_error(kit: &Kit) {
         kit.fails(case, "abc", "its JSON form is {}");
     }
     kit.fails("ambiguous-fields", "abc", "has 2 fields named");
+    kit.fails("repeated-tag", "abc", "has 2 fields named");
+    kit.fails("repeated-time-key", "abc", "has several keys");
+    kit.fails("invalid-keys", "abc", "has several keys");
     kit.fails("embedded-time", "abc", "its JSON form lacks Name");
     kit.fails("nested-time", "abc", "its JSON form lacks Name");
     let text = r#"{"Empty":{}}"#;

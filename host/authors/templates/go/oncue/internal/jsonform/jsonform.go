@@ -10,14 +10,17 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
+	"unicode/utf8"
 )
 
 // Marshal is [json.Marshal], but it refuses a value that is or contains a struct whose whole
-// contents would be left out, or that loses fields because of the structs that it embeds.
+// contents would be left out, a struct that loses fields through embedding or a repeated name, or
+// a map in which two keys have the same JSON text.
 func Marshal(value any) ([]byte, error) {
 	text, err := json.Marshal(value)
 	if err == nil && value != nil &&
-		(bytes.Contains(text, []byte("{}")) || mayEmbed(reflect.TypeOf(value))) {
+		(cached(&lossyTypes, reflect.TypeOf(value), isLossyType) || suggestsLoss(text)) {
 		if lost := (visited{}).findLost(reflect.ValueOf(value)); lost != nil {
 			return nil, lost
 		}
@@ -25,25 +28,97 @@ func Marshal(value any) ([]byte, error) {
 	return text, err
 }
 
-// mayEmbed reports whether a value of a type can contain a struct with an embedded field.
-func mayEmbed(kind reflect.Type, outer ...reflect.Type) bool {
+// lossyTypes and nameErrors hold the results of isLossyType and checkNames for each type.
+var lossyTypes, nameErrors sync.Map
+
+// cached returns compute(kind), and stores the result for later calls.
+func cached[T any](cache *sync.Map, kind reflect.Type, compute func(reflect.Type) T) T {
+	stored, found := cache.Load(kind)
+	if !found {
+		stored = compute(kind)
+		cache.Store(kind, stored)
+	}
+	// The assertion fails for a nil error, and then gives nil.
+	result, _ := stored.(T)
+	return result
+}
+
+// suggestsLoss reports whether text contains an empty object, or the character that replaces
+// invalid UTF-8. Whether that character is escaped depends on the version of Go.
+func suggestsLoss(text []byte) bool {
+	return bytes.Contains(text, []byte("{}")) ||
+		bytes.Contains(text, []byte(`\ufffd`)) || bytes.Contains(text, []byte("\ufffd"))
+}
+
+func isLossyType(kind reflect.Type) bool { return mayLose(kind) }
+
+// mayLose reports whether a value of a type can contain a struct with an embedded field or a
+// repeated JSON name, or a map with custom keys.
+func mayLose(kind reflect.Type, outer ...reflect.Type) bool {
 	if slices.Contains(outer, kind) {
 		// Searching the value is cheaper than searching types that refer to each other.
 		return true
 	}
 	switch kind.Kind() {
-	case reflect.Pointer, reflect.Map, reflect.Slice, reflect.Array:
-		return mayEmbed(kind.Elem(), append(outer, kind)...)
+	case reflect.Map:
+		return isCustomKey(kind.Key()) || mayLose(kind.Elem(), append(outer, kind)...)
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return mayLose(kind.Elem(), append(outer, kind)...)
 	case reflect.Struct:
 		for index := range kind.NumField() {
 			field := kind.Field(index)
 			if field.Anonymous ||
-				field.IsExported() && mayEmbed(field.Type, append(outer, kind)...) {
+				field.IsExported() && mayLose(field.Type, append(outer, kind)...) {
 				return true
 			}
 		}
+		return cached(&nameErrors, kind, checkNames) != nil
 	}
 	return kind.Kind() == reflect.Interface
+}
+
+// isCustomKey reports whether a key type is anything but a string or an integer without methods.
+func isCustomKey(key reflect.Type) bool {
+	isInteger := reflect.Int <= key.Kind() && key.Kind() <= reflect.Uintptr
+	return !isInteger && key.Kind() != reflect.String || reflect.PointerTo(key).NumMethod() > 0
+}
+
+// hasInvalidKey reports whether a map has a string key that is not valid UTF-8.
+func hasInvalidKey(value reflect.Value) bool {
+	if value.Type().Key().Kind() != reflect.String {
+		return false
+	}
+	key := reflect.New(value.Type().Key()).Elem()
+	for entries := value.MapRange(); entries.Next(); {
+		if key.SetIterKey(entries); !utf8.ValidString(key.String()) {
+			return true
+		}
+	}
+	return false
+}
+
+// checkKeys refuses a map in which two keys have the same JSON text.
+func checkKeys(value reflect.Value) error {
+	keyType := value.Type().Key()
+	if value.Len() < 2 || !value.CanInterface() || !isCustomKey(keyType) && !hasInvalidKey(value) {
+		return nil
+	}
+	// The rules for keys depend on the version of Go, so the encoder itself provides the text.
+	keys := reflect.MakeMap(reflect.MapOf(keyType, reflect.TypeFor[bool]()))
+	for key := range value.Seq() {
+		keys.SetMapIndex(key, reflect.ValueOf(true))
+	}
+	decoder, names := json.NewDecoder(bytes.NewReader(encode(keys))), map[string]bool{}
+	for token, err := decoder.Token(); err == nil; token, err = decoder.Token() {
+		if name, isName := token.(string); isName {
+			if names[name] {
+				return fmt.Errorf("a %v has several keys with the JSON text %q, so reading it "+
+					"would lose entries; use strings of valid UTF-8 as keys", value.Type(), name)
+			}
+			names[name] = true
+		}
+	}
+	return nil
 }
 
 // checkMarshaler refuses a struct that is encoded as one of its embedded fields alone, although
@@ -164,7 +239,7 @@ type pointer struct {
 	address uintptr
 }
 
-// findLost returns an error for a struct in value whose contents JSON leaves out, or nil.
+// findLost returns an error for a struct or map in value that loses data in JSON, or nil.
 func (seen visited) findLost(value reflect.Value) error {
 	if !value.IsValid() {
 		return nil
@@ -181,6 +256,11 @@ func (seen visited) findLost(value reflect.Value) error {
 	case reflect.Interface:
 		return seen.findLost(value.Elem())
 	case reflect.Map, reflect.Slice, reflect.Array:
+		if value.Kind() == reflect.Map {
+			if err := checkKeys(value); err != nil {
+				return err
+			}
+		}
 		// The kinds up to Complex128 are booleans and numbers.
 		if value.Type().Elem().Kind() <= reflect.Complex128 {
 			return nil
@@ -191,7 +271,7 @@ func (seen visited) findLost(value reflect.Value) error {
 			}
 		}
 	case reflect.Struct:
-		if err := checkNames(value.Type()); err != nil {
+		if err := cached(&nameErrors, value.Type(), checkNames); err != nil {
 			return err
 		}
 		encoded, hasHiddenData := fieldsOf(value)
@@ -206,10 +286,26 @@ func (seen visited) findLost(value reflect.Value) error {
 				if lost := seen.findLost(field); lost != nil {
 					return lost
 				}
+			} else if lost := checkZero(field); lost != nil {
+				return lost
 			}
 		}
 	}
 	return nil
+}
+
+// checkZero applies checkNames to a struct that has its zero value, and to the structs in it.
+func checkZero(value reflect.Value) error {
+	if value.Kind() != reflect.Struct || isMarshaler(value) ||
+		!cached(&lossyTypes, value.Type(), isLossyType) {
+		return nil
+	}
+	lost := cached(&nameErrors, value.Type(), checkNames)
+	encoded, _ := fieldsOf(value)
+	for _, field := range encoded {
+		lost = cmp.Or(lost, checkZero(field))
+	}
+	return lost
 }
 
 func isMarshaler(value reflect.Value) bool {
