@@ -153,7 +153,9 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     kit.fails("uncalled", "", "JSON cannot hold a function");
     kit.fails("array-entry", "c-7", "an array with the named entry");
     kit.fails("array-entry", "5000000000", "an array with the named entry");
-    kit.puts("match", "1a", r#"{"found":["a","a"]}"#);
+    let text = r#"{"found":["a","a"]}"#;
+    let puts = json!([{"queue": "kit.out", "text": text, "content-type": "application/json"}]);
+    assert_eq!(kit.wrong("match", "1a", puts), json!([]));
     kit.fails("symbol", "", "JSON cannot hold a symbol");
     kit.fails("data-view", "", "JSON cannot hold a DataView");
     kit.fails("inherited-put", "", "priority must be a whole number");
