@@ -195,11 +195,9 @@ fn an_expiration_starts_at_the_destination_queue() {
     }
 }
 
-#[test]
-fn a_message_that_expires_in_an_unconfirmed_batch_reaches_the_dead_letter_exchange() {
-    let (mut paris, mut berlin) = pair();
-    declare_delay(&mut berlin, "wait", "orders");
-    paris.order("first", &mut berlin);
+/// Sends a message to queue `wait` that expires while its batch is unconfirmed.
+fn send_after_expiry(paris: &mut Site, berlin: &mut Site) {
+    paris.order("first", berlin);
     let expiring = PutOptions {
         expiry: Some(3_000),
         ..PutOptions::default()
@@ -207,7 +205,14 @@ fn a_message_that_expires_in_an_unconfirmed_batch_reaches_the_dead_letter_exchan
     paris.rig.put_with("wait@berlin", "m", expiring);
     paris.cut();
     paris.rig.advance(600_000);
-    super::refusals::keep_sending(&mut paris, &mut berlin);
+    super::refusals::keep_sending(paris, berlin);
+}
+
+#[test]
+fn a_message_that_expires_in_an_unconfirmed_batch_reaches_the_dead_letter_exchange() {
+    let (mut paris, mut berlin) = pair();
+    declare_delay(&mut berlin, "wait", "orders");
+    send_after_expiry(&mut paris, &mut berlin);
     expire(&mut berlin, 4_000);
     assert_eq!(berlin.rig.bodies("orders"), ["first", "m"]);
 }
@@ -220,15 +225,7 @@ fn a_message_that_expired_in_an_unconfirmed_batch_reaches_no_handler() {
     berlin
         .rig
         .define("wait", &[("process", "p"), ("trigger", "first")]);
-    paris.order("first", &mut berlin);
-    let expiring = PutOptions {
-        expiry: Some(3_000),
-        ..PutOptions::default()
-    };
-    paris.rig.put_with("wait@berlin", "m", expiring);
-    paris.cut();
-    paris.rig.advance(600_000);
-    super::refusals::keep_sending(&mut paris, &mut berlin);
+    send_after_expiry(&mut paris, &mut berlin);
     assert_eq!(berlin.rig.run_all(), [""; 0]);
     expire(&mut berlin, 4_000);
     assert_eq!(berlin.rig.bodies("orders"), ["first", "m"]);
