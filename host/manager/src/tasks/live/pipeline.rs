@@ -6,6 +6,9 @@
 //! units may be submitted without waiting. If a session is dropped without finishing, the scheduler
 //! takes over its units.
 
+mod completion;
+mod prefetch;
+
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -23,12 +26,10 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 
 use super::dead_letter_exchange;
 use super::settle::Oversized;
-use super::submitted::{Submitted, leave_in_doubt};
+use super::submitted::Submitted;
 use crate::contract::port::PortError;
 use crate::queues::databases::intent::Doubt;
-use crate::queues::event::Event;
-use crate::queues::pending::Pending;
-use crate::tasks::open_unit::{OpenUnit, TakenMessage};
+use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::progress::count_puts;
 use crate::tasks::task::Task;
 
@@ -419,150 +420,6 @@ impl Pipeline {
     pub(crate) fn is_full(&self) -> bool {
         let state = self.state.lock();
         state.submitted.len() >= PIPELINE_UNITS || state.bytes >= PIPELINE_BYTES
-    }
-
-    /// Handles the result of committing a unit of work to the store.
-    ///
-    /// On success, updates the metrics and the history. On failure, returns the unit's messages to
-    /// their queues and saves the error.
-    fn complete(
-        &self,
-        task: &Task,
-        mut submitted: Submitted,
-        answer: Result<Receipt, CommitError>,
-    ) {
-        // If the handler's database transaction has already committed, a failed unit cannot be
-        // rolled back. It is handed to the scheduler, which applies it later.
-        if answer.is_err()
-            && let Some(doubts) = submitted.doubts.take()
-        {
-            task.stop_at_boundary();
-            task.progress.lock().has_progressed = true;
-            submitted.count_publishes(task);
-            return leave_in_doubt(task, submitted.owner, &submitted.taken, doubts.into());
-        }
-        for taken in &submitted.taken {
-            task.shared.in_flight.clear(taken.in_flight);
-        }
-        task.memory.return_borrowed(&task.shared);
-        match answer {
-            Ok(receipt) => {
-                submitted.remember(task, &receipt);
-                submitted.emit_traces(task);
-                submitted.count_publishes(task);
-                submitted.count_discards(task);
-                *self.exclusive.lock() = None;
-                submitted.settle(task);
-            }
-            Err(error) => {
-                task.shared.note_refusal(&error);
-                let places: Vec<_> = submitted.taken.iter().map(TakenMessage::place).collect();
-                if !canary("refused-unit-stays-held") {
-                    task.shared.store.release(submitted.owner, &places);
-                }
-                let mut state = self.state.lock();
-                if state.refusal.is_none() && matches!(error, CommitError::TooLarge { .. }) {
-                    let handled = submitted
-                        .taken
-                        .iter()
-                        .filter(|it| it.is_done && !it.is_reply);
-                    state.oversized = handled.map(Oversized::from).collect();
-                }
-                state.refusal.get_or_insert(error);
-            }
-        }
-    }
-
-    /// Transfers the task's pending commits to the scheduler. Call this when a task is dropped
-    /// before it finishes.
-    ///
-    /// The scheduler waits for each commit. If a commit fails, the scheduler returns its input
-    /// messages to their queues.
-    pub(crate) fn hand_over(&self, task: &Task) {
-        let mut state = self.state.lock();
-        let submitted = std::mem::take(&mut state.submitted);
-        state.bytes = 0;
-        drop(state);
-        let mut orphans = Vec::with_capacity(submitted.len());
-        for mut unit in submitted {
-            unit.count_publishes(task);
-            unit.count_discards(task);
-            if let Some(doubts) = unit.doubts {
-                leave_in_doubt(task, unit.owner, &unit.taken, doubts.into());
-                continue;
-            }
-            let mut places = Vec::new();
-            let mut not_tried = Vec::new();
-            for taken in &unit.taken {
-                task.shared.in_flight.clear(taken.in_flight);
-                match taken.disposition {
-                    Some(_) => places.push(taken.place()),
-                    None => not_tried.push(taken.place()),
-                }
-            }
-            task.shared.store.release(unit.owner, &not_tried);
-            orphans.push(Pending {
-                commit: unit.commit,
-                held: Some((unit.owner, places)),
-                spans: Vec::new(),
-            });
-        }
-        if !orphans.is_empty() {
-            task.shared.inbox.push(Event::Orphaned(orphans));
-        }
-    }
-
-    pub(crate) fn prefetched_count(&self) -> usize {
-        self.state.lock().prefetched.len()
-    }
-
-    /// Returns copies of the first `most` prefetched messages.
-    pub(crate) fn peek_prefetched(&self, most: usize) -> Vec<Message> {
-        self.state
-            .lock()
-            .prefetched
-            .iter()
-            .take(most)
-            .cloned()
-            .collect()
-    }
-
-    /// Adds messages to the task's prefetch buffer. They must have been taken from the store with
-    /// the id from [`Self::owner`].
-    pub(crate) fn add_prefetched(&self, messages: Vec<Message>) {
-        let mut state = self.state.lock();
-        if state.prefetched.is_empty() {
-            // The conversion reuses the vector's allocation and copies nothing.
-            state.prefetched = VecDeque::from(messages);
-        } else {
-            state.prefetched.extend(messages);
-        }
-    }
-
-    /// Returns the next prefetched message. A message that has expired meanwhile is released, so
-    /// that the scheduler can expire it.
-    pub(crate) fn next_prefetched(&self, task: &Task) -> Option<Message> {
-        loop {
-            let message = self.state.lock().prefetched.pop_front()?;
-            let expires = message.header.expires;
-            if expires.is_none_or(|time| time > task.shared.now()) {
-                return Some(message);
-            }
-            let place = (task.queue_state.name.clone(), message.header.id.sequence);
-            task.shared.store.release(self.owner(), &[place]);
-        }
-    }
-
-    pub(crate) fn release_prefetched(&self, task: &Task) {
-        let mut state = self.state.lock();
-        if state.prefetched.is_empty() {
-            return;
-        }
-        let (owner, ahead) = (state.owner, std::mem::take(&mut state.prefetched));
-        drop(state);
-        let place = |message: &Message| (task.queue_state.name.clone(), message.header.id.sequence);
-        let places: Vec<_> = ahead.iter().map(place).collect();
-        task.shared.store.release(owner, &places);
     }
 
     /// Returns all of the task's messages to their queues without counting a failed attempt, and
