@@ -6,27 +6,23 @@
 //! discard do not update these records. Instead, a record blocks its group only while a message
 //! that it lists is still a dead letter.
 
+mod row;
+
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use oncue_core::message::{DeadLetterReason, Header, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
-use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};
+use oncue_core::unit_of_work::Unit;
 use oncue_store::StoreError;
 
-use super::write_row;
+use self::row::Row;
 use crate::contract::original_put::FirstId;
 use crate::queues::ManagerState;
 
 /// The state namespace that stores the records of blocked message groups. No plugin can have this
 /// name.
 const NAMESPACE: &str = "oncue/blocked-groups";
-
-/// The maximum number of dead letters that are tracked per message group. A group stays blocked
-/// while any tracked dead letter remains.
-///
-/// Beyond this limit, the oldest entries and the newest one are kept.
-const MAX_LISTED: usize = 32;
 
 /// The number of stored records that one call to [`BlockedGroups::clean`] checks for staleness. A
 /// channel makes one such call per batch of messages.
@@ -69,53 +65,6 @@ impl Group<'_> {
 pub(crate) struct Blocker {
     pub(crate) id: MessageId,
     pub(crate) reason: DeadLetterReason,
-}
-
-struct Row {
-    revision: Option<Revision>,
-    /// The ids of the dead letters that block the group, oldest first. Later messages of the group
-    /// must not be delivered before them.
-    listed: Vec<MessageId>,
-    blocker: Option<Blocker>,
-    has_grown: bool,
-}
-
-impl Row {
-    fn add(&mut self, letter: Blocker) {
-        // At the sending end a redriven message keeps its id, so it can be older than the others.
-        self.listed.push(letter.id);
-        self.listed.sort_by_key(|id| id.sequence);
-        self.listed.dedup();
-        if self.listed.len() > MAX_LISTED {
-            self.listed.remove(MAX_LISTED - 1);
-        }
-        if self.listed.first() == Some(&letter.id) {
-            self.blocker = Some(letter);
-        }
-        self.has_grown = true;
-    }
-
-    fn read(shared: &ManagerState, key: &str) -> Result<Self, StoreError> {
-        let (bytes, revision) = shared.store.state(NAMESPACE, key)?.unzip();
-        let listed = bytes.map(|bytes| serde_json::from_slice(&bytes));
-        let mut listed: Vec<MessageId> = listed
-            .transpose()
-            .map_err(|error| StoreError::Corrupt(format!("\"{NAMESPACE}/{key}\": {error}")))?
-            .unwrap_or_default();
-        let mut blocker = None;
-        while let (None, Some(id)) = (blocker, listed.first()) {
-            blocker = blocker_of(shared, *id)?;
-            if blocker.is_none() {
-                listed.remove(0);
-            }
-        }
-        Ok(Self {
-            revision,
-            listed,
-            blocker,
-            has_grown: false,
-        })
-    }
 }
 
 /// Returns a [`Blocker`] if message `id` still blocks the later messages of its group.
@@ -258,9 +207,9 @@ impl<'a> BlockedGroups<'a> {
             return Ok(false);
         };
         let store = &self.shared.store;
-        for id in &self.row(group.outgoing_key())?.listed {
+        for id in self.row(group.outgoing_key())?.oldest_and_newest() {
             let is_later = |it: MessageId| it.origin == own.origin && it.sequence > own.sequence;
-            let found = store.find(&QueueName::dead_letter(), *id)?;
+            let found = store.find(&QueueName::dead_letter(), id)?;
             if found.is_some_and(|it| !first_id(&it.message.header).is_some_and(is_later)) {
                 return Ok(false);
             }
@@ -300,23 +249,7 @@ impl<'a> BlockedGroups<'a> {
     /// read.
     pub(crate) fn write_to(&mut self, unit: &mut Unit) {
         for (key, row) in std::mem::take(&mut self.rows) {
-            let write = if row.has_grown {
-                write_row(NAMESPACE, &key, &row.listed)
-            } else if row.revision.is_some() && row.blocker.is_none() {
-                StateWrite {
-                    namespace: NAMESPACE.to_owned(),
-                    key: key.clone(),
-                    value: None,
-                }
-            } else {
-                continue;
-            };
-            unit.writes.push(write);
-            unit.reads.push(StateRead {
-                namespace: NAMESPACE.to_owned(),
-                key,
-                revision: row.revision,
-            });
+            row.write_to(self.shared, key, unit);
         }
     }
 }

@@ -79,6 +79,38 @@ fn a_long_group_stays_blocked_until_its_last_dead_letter_is_redriven() {
 }
 
 #[test]
+fn any_one_of_many_dead_letters_blocks_its_group() {
+    for kept in [0, 31, 32, 70, 98] {
+        let (mut paris, mut berlin) = pair();
+        berlin.rig.define("orders", &[("put", "disabled")]);
+        let member = |number: usize| request("orders@berlin", &number.to_string(), in_group("g"));
+        paris.rig.put_all((0..100).map(member).collect()).unwrap();
+        paris.send_to(&mut berlin);
+        berlin.rig.define("orders", &[("put", "enabled")]);
+        let mut letters = berlin.store.earliest(&name(DEAD), 100, 1 << 20).unwrap();
+        letters.remove(kept);
+        let others = DeadLetterFilter {
+            ids: letters.iter().map(|it| it.message.header.id).collect(),
+            ..DeadLetterFilter::default()
+        };
+        let (handle, holder) = (berlin.rig.handle.clone(), name(DEAD));
+        let discard = handle.dead_letters().discard(&holder, &others);
+        berlin.rig.ask(discard).unwrap();
+
+        let mut berlin = berlin.restart();
+        send(&mut paris, "late", "g", &mut berlin);
+        assert_eq!(berlin.redrive(), 2);
+        send(&mut paris, "last", "g", &mut berlin);
+        let all = [&kept.to_string(), "late", "last"];
+        assert_eq!(arrived(&berlin, "orders"), all);
+        for namespace in ["oncue/blocked-groups", "oncue/blocked-group-pages"] {
+            let rows = berlin.store.state_keys(namespace, None, 1);
+            assert_eq!(rows.unwrap().len(), 0);
+        }
+    }
+}
+
+#[test]
 fn the_sender_counts_dead_letters_once_and_raises_an_alarm_for_an_hour() {
     let (mut paris, mut berlin) = pair();
     paris.order("fine", &mut berlin);
