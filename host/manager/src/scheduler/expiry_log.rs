@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use oncue_core::channel::envelope;
 use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
@@ -12,6 +13,7 @@ use oncue_core::time::{Millis, Timestamp};
 use super::context::Context;
 use super::failure_views::is_stuck;
 use super::progress_alarms::{Stalls, is_blocked};
+use crate::contract::reply::is_reply_queue;
 use crate::queues::declared::Loss;
 
 /// The minimum time between two log lines about one queue, in milliseconds.
@@ -49,7 +51,7 @@ pub(super) struct ExpiryLog {
 
 impl ExpiryLog {
     /// Records that `message` is being deleted because it has expired. Raises `messages-dropped` if
-    /// the message was redriven or resent.
+    /// the message was redriven or resent, or was still waiting for a channel.
     ///
     /// Set `maybe_in_flight` if a consumer or task may have held the message when it expired, or if
     /// a consumer had returned it.
@@ -67,14 +69,17 @@ impl ExpiryLog {
         }
         let (shared, attempts) = (&cx.shared, message.attempts);
         let was_redriven = shared.failing.redriven.covers(queue, &message.header);
-        if was_redriven {
-            let losses = &shared.declared.losses;
-            losses.note(queue, Loss::RedrivenExpired, shared.now());
+        let loss = match was_redriven {
+            true => Some(Loss::RedrivenExpired),
+            false => is_unsent(message).then_some(Loss::ExpiredAtSender),
+        };
+        if let Some(loss) = loss {
+            shared.declared.losses.note(queue, loss, shared.now());
         }
         let is_held = |entry: &QueueEntry| {
             is_stuck(entry) || is_blocked(cx, entry) || is_unattended(cx, stalls, entry)
         };
-        if was_redriven
+        if loss.is_some()
             || maybe_in_flight
             || attempts.backout_count > 0
             || attempts.interrupted_count > 0
@@ -115,6 +120,13 @@ impl ExpiryLog {
             self.schedule.push_back((now.after(INTERVAL), queue));
         }
     }
+}
+
+/// Returns whether `message` is persistent, is addressed to another queue manager and is no reply.
+/// Its destination might have kept it after its expiry, for example with a dead-letter exchange.
+fn is_unsent(message: &Message) -> bool {
+    let header = &message.header;
+    header.persistent && envelope::target(header).is_some_and(|it| !is_reply_queue(&it))
 }
 
 /// Returns whether the queue has a process, and either runs no task, or has completed no message

@@ -83,6 +83,9 @@ impl Loss {
                  forwarded it as a dead letter, or because its expiry time came from an outdated \
                  definition"
             }
+            Self::ExpiredAtSender => {
+                "the message expired before a channel could send it to its destination queue"
+            }
         }
     }
 
@@ -133,6 +136,11 @@ impl Loss {
                  minute. Put the messages again if they are still needed. A redrive keeps a dead \
                  letter's expiry time. To give a dead letter a new one, use \
                  \"oncue message resend\" with --expiry"
+            }
+            Self::ExpiredAtSender => {
+                "check the channel (oncue channel list). Find the ids in the host's log, which \
+                 lists only the first 20 per queue and minute, and put the messages again if they \
+                 are still needed. A longer expiry lets messages survive an outage"
             }
         }
     }

@@ -183,3 +183,24 @@ fn an_import_recognizes_a_local_queue_by_its_qualified_name() {
         assert_eq!(done, expected, "{queue} {mark}");
     }
 }
+
+#[test]
+fn a_persistent_message_that_expires_at_the_sender_raises_an_alarm() {
+    for (target, persistent, is_reported) in [
+        ("orders@berlin", true, true),
+        ("orders@berlin", false, false),
+        ("oncue.replies@berlin", true, false),
+    ] {
+        let (mut paris, _berlin) = pair();
+        paris.stop();
+        let options = PutOptions {
+            expiry: Some(3_000),
+            persistent: Some(persistent),
+            ..PutOptions::default()
+        };
+        paris.rig.put_with(target, "m", options);
+        (0..3).for_each(|_| paris.rig.advance(10_000));
+        assert_eq!(paris.rig.depth("to.berlin"), 0);
+        assert_eq!(paris.rig.alarm("messages-dropped").is_some(), is_reported);
+    }
+}
