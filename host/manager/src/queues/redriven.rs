@@ -131,7 +131,12 @@ impl Redriven {
         ranges.clone()
     }
 
-    pub(crate) fn restore(&self, saved: BTreeMap<QueueName, RedrivenRange>) {
+    /// Loads the ranges of a checkpoint. They count as current, because their messages may have
+    /// expired while the host was down.
+    pub(crate) fn restore(&self, mut saved: BTreeMap<QueueName, RedrivenRange>, now: Timestamp) {
+        for range in saved.values_mut() {
+            range.until = range.until.max(now);
+        }
         *self.0.lock() = saved;
     }
 
@@ -169,7 +174,7 @@ mod tests {
         let (first, last, until) = (Sequence(1), Sequence(2), Timestamp(1_000));
         let range = RedrivenRange { first, last, until };
         let redriven = Redriven::default();
-        redriven.restore(BTreeMap::from([(QueueName::replies(), range)]));
+        redriven.restore(BTreeMap::from([(QueueName::replies(), range)]), until);
         assert_eq!(redriven.snapshot(until.after(KEPT_FOR - 1)).len(), 1);
         assert!(redriven.snapshot(until.after(KEPT_FOR)).is_empty());
         assert!(redriven.0.lock().is_empty());

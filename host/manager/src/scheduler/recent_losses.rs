@@ -224,7 +224,7 @@ pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLos
     }
     cx.shared.declared.losses.restore(saved.queues.clone());
     cx.shared.alternate_losses.restore(saved.exchanges.clone());
-    cx.shared.failing.redriven.restore(saved.redriven.clone());
+    (cx.shared.failing.redriven).restore(saved.redriven.clone(), now);
     (cx.shared.failing.doubtful_requests).restore(saved.requests.clone());
     cx.losses = RecentLosses {
         expiries: saved.expiries.clone(),

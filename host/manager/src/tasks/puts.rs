@@ -23,6 +23,7 @@ use crate::contract::put::{is_refused_by, property_bytes, valid_key};
 use crate::contract::reply::{self, NO_REQUEST, is_reply_queue};
 use crate::observe::traces::Sending;
 use crate::queues::QueueState;
+use crate::queues::redriven::mark_redriven;
 use crate::queues::request_secret::RequestTagger;
 use crate::queues::route::Route;
 
@@ -201,9 +202,20 @@ impl Task {
         if let Some(lifetime) = inherited {
             let latest = put.header.put_time.after(lifetime);
             unit.inherited_expiries.push((id, latest));
+            self.mark_if_redriven(&unit, &mut put.header);
         }
         unit.put(put);
         Ok(id)
+    }
+
+    /// Marks the forwarded `copy` if its original may have been redriven, so that its expiry raises
+    /// an alarm too.
+    fn mark_if_redriven(&self, unit: &OpenUnit, copy: &mut Header) {
+        let redriven = &self.shared.failing.redriven;
+        let mut inputs = unit.taken.iter().map(|taken| &taken.delivered);
+        if inputs.any(|it| redriven.covers(&it.queue, &it.message.header)) {
+            mark_redriven(copy);
+        }
     }
 
     /// Converts a handler's put request to the `Put` that the store commits. Also returns the

@@ -35,7 +35,10 @@ fn just_redriven() -> Rig {
 fn a_redriven_message_that_expires_raises_an_alarm_even_after_a_restart() {
     let restarted = redriven().reopen(ManagerConfig::default(), Vec::new());
     let crashed = just_redriven().reopen(ManagerConfig::default(), Vec::new());
-    for mut rig in [redriven(), restarted, crashed] {
+    let stopped = redriven();
+    stopped.clock.advance(7_200_000);
+    let stopped = stopped.reopen(ManagerConfig::default(), Vec::new());
+    for mut rig in [redriven(), restarted, crashed, stopped] {
         pass(&mut rig, 6, &mut |_| {});
         assert_eq!(rig.depth("q"), 0);
         let alarm = rig.alarm("messages-dropped").expect("an alarm");
@@ -62,12 +65,29 @@ fn the_forwarded_copy_of_a_dead_letter_raises_an_alarm_when_it_expires() {
     rig.put("q", "m");
     fail_all(&mut rig, reject);
     rig.trigger_plugin("p", &[("grants.put", "parked")], &[("failed", &[])]);
-    let task = rig.task_of("failed");
+    assert_forwarded_copy_is_reported(rig, "failed");
+}
+
+#[test]
+fn the_forwarded_copy_of_a_redriven_message_raises_an_alarm_when_it_expires() {
+    let mut rig = just_redriven();
+    rig.define("parked", &[("trigger", "none")]);
+    let handle = rig.handle.clone();
+    let queues = [("q", &[("default-expiry", "20s")][..])];
+    rig.trigger_plugin("q", &[("grants.put", "parked")], &queues);
+    rig.ask(handle.queues().pause(name("q"), false)).unwrap();
+    assert_forwarded_copy_is_reported(rig, "q");
+}
+
+/// Lets a handler forward the message on `queue` to "parked", where the copy expires.
+fn assert_forwarded_copy_is_reported(mut rig: Rig, queue: &str) {
+    let task = rig.task_of(queue);
     let Got::Message(input) = rig.get(&task) else {
         panic!("a message is there");
     };
     task.forward(&input, &name("parked")).unwrap();
     rig.end(&task, CallEnd::Ok);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
     pass(&mut rig, 6, &mut |_| {});
     let alarm = rig.alarm("messages-dropped").expect("an alarm");
     assert_eq!(alarm.queue, Some(name("parked")));
