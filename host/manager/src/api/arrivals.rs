@@ -25,6 +25,7 @@ use crate::contract::error::ApiError;
 use crate::contract::original_put::FirstId;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
+use crate::contract::reply::is_reply_queue;
 use crate::contract::transfer::{Batch, Carried};
 use crate::queues::ManagerState;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
@@ -65,8 +66,8 @@ pub(super) struct Arrivals<'a> {
     /// The number of puts collected so far, by queue.
     added: BTreeMap<QueueName, u64>,
     expired: u64,
-    /// The redriven or resent messages that expired in transit, with their ids at the sender.
-    lost: Vec<(QueueName, MessageId)>,
+    /// The messages whose expiry in transit raises an alarm, with their ids at the sender.
+    lost: BTreeMap<(QueueName, Loss), Vec<MessageId>>,
     /// The messages that were dropped as duplicates, with their ids at the sender.
     repeats: Vec<(MessageId, Repeat)>,
     /// The batch's arrival time. Each message carries its delay and expiry as durations, which are
@@ -89,7 +90,7 @@ impl<'a> Arrivals<'a> {
             groups: BlockedGroups::new(shared, from),
             added: BTreeMap::new(),
             expired: 0,
-            lost: Vec::new(),
+            lost: BTreeMap::new(),
             repeats: Vec::new(),
             arrival: shared.now(),
         }
@@ -118,11 +119,7 @@ impl<'a> Arrivals<'a> {
                 && carried.dead_letter.is_none()
                 && !self.has_dead_letter_exchange(&carried.to)
             {
-                self.expired += 1;
-                let queue = self.shared.localized(&carried.to);
-                if is_marked(&carried.properties) && self.rights.queues.has(&queue) {
-                    self.lost.push((queue, carried.id));
-                }
+                self.note_expiry(carried);
                 continue;
             }
             self.shared.check_no_switch(&carried.to)?;
@@ -224,6 +221,20 @@ impl<'a> Arrivals<'a> {
             faults
         });
         Ok((put, faults))
+    }
+
+    /// Records that `carried` is dropped because it expired in transit.
+    fn note_expiry(&mut self, carried: &Carried) {
+        self.expired += 1;
+        let queue = self.shared.localized(&carried.to);
+        let loss = match is_marked(&carried.properties) {
+            true => Loss::RedrivenExpired,
+            false if carried.persistent && !is_reply_queue(&queue) => Loss::ExpiredInTransit,
+            false => return,
+        };
+        if self.rights.queues.has(&queue) {
+            self.lost.entry((queue, loss)).or_default().push(carried.id);
+        }
     }
 
     /// Returns whether `queue` passes its expired messages on, as a delay queue does.
@@ -447,10 +458,10 @@ impl<'a> Arrivals<'a> {
             let log = &self.shared.channels.repeats;
             log.report(self.from, *id, repeat, self.arrival);
         }
-        for (queue, id) in &self.lost {
-            tracing::warn!(%queue, sender = %self.from, message_id = %id,
-                "a redriven or resent message expired before its channel could deliver it");
-            (self.shared.declared.losses).note(queue, Loss::RedrivenExpired, self.arrival);
+        for ((queue, loss), ids) in &self.lost {
+            tracing::warn!(%queue, sender = %self.from, ?ids,
+                "deleted messages that expired before their channel could deliver them");
+            (self.shared.declared.losses).note_many(queue, ids.len() as u64, *loss, self.arrival);
         }
         let metrics = &self.shared.metrics;
         for (queue, count) in self.added {

@@ -181,8 +181,8 @@ pub(crate) enum Loss {
     /// A message expired after an operator had redriven or resent it. This can happen on any kind
     /// of queue.
     RedrivenExpired,
-    /// A persistent message expired on a transmission queue, before a channel had sent it.
-    ExpiredAtSender,
+    /// A persistent message expired before a channel had delivered it.
+    ExpiredInTransit,
     /// The message was deleted with its queue, because a store write failed while the message was
     /// being dead-lettered after a rejection.
     Unsaved,

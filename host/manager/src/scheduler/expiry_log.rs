@@ -71,7 +71,7 @@ impl ExpiryLog {
         let was_redriven = shared.failing.redriven.covers(queue, &message.header);
         let loss = match was_redriven {
             true => Some(Loss::RedrivenExpired),
-            false => is_unsent(message).then_some(Loss::ExpiredAtSender),
+            false => is_unsent(message).then_some(Loss::ExpiredInTransit),
         };
         if let Some(loss) = loss {
             shared.declared.losses.note(queue, loss, shared.now());

@@ -83,9 +83,7 @@ impl Loss {
                  forwarded it as a dead letter, or because its expiry time came from an outdated \
                  definition"
             }
-            Self::ExpiredAtSender => {
-                "the message expired before a channel could send it to its destination queue"
-            }
+            Self::ExpiredInTransit => "the message expired before a channel could deliver it",
         }
     }
 
@@ -137,7 +135,7 @@ impl Loss {
                  letter's expiry time. To give a dead letter a new one, use \
                  \"oncue message resend\" with --expiry"
             }
-            Self::ExpiredAtSender => {
+            Self::ExpiredInTransit => {
                 "check the channel (oncue channel list). Find the ids in the host's log, which \
                  lists only the first 20 per queue and minute, and put the messages again if they \
                  are still needed. A longer expiry lets messages survive an outage"
@@ -157,7 +155,7 @@ impl Losses {
         self.note_many(queue, 1, loss, now);
     }
 
-    pub(super) fn note_many(&self, queue: &QueueName, count: u64, loss: Loss, now: Timestamp) {
+    pub(crate) fn note_many(&self, queue: &QueueName, count: u64, loss: Loss, now: Timestamp) {
         let mut queues = self.0.lock();
         if let Some(entry) = queues.get_mut(queue) {
             *entry = (entry.0 + count, loss, now);

@@ -204,3 +204,23 @@ fn a_persistent_message_that_expires_at_the_sender_raises_an_alarm() {
         assert_eq!(paris.rig.alarm("messages-dropped").is_some(), is_reported);
     }
 }
+
+#[test]
+fn a_persistent_message_that_expires_in_an_unconfirmed_batch_raises_an_alarm() {
+    for persistent in [true, false] {
+        let (mut paris, mut berlin) = pair();
+        paris.order("first", &mut berlin);
+        let options = PutOptions {
+            expiry: Some(3_000),
+            persistent: Some(persistent),
+            ..PutOptions::default()
+        };
+        paris.rig.put_with("orders@berlin", "m", options);
+        paris.cut();
+        paris.rig.advance(600_000);
+        super::refusals::keep_sending(&mut paris, &mut berlin);
+        berlin.rig.advance(10_000);
+        assert_eq!(berlin.rig.bodies("orders"), ["first"]);
+        assert_eq!(berlin.rig.alarm("messages-dropped").is_some(), persistent);
+    }
+}
