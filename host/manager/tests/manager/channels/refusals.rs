@@ -309,3 +309,29 @@ fn a_dead_letter_that_the_receiver_cannot_deliver_is_redriven_to_its_origin() {
     assert_eq!(paris.redrive(), 1);
     assert_eq!(paris.rig.depth("pay"), 1);
 }
+
+#[test]
+fn a_partial_redrive_of_a_long_group_waits_for_a_message_that_fails_again() {
+    let (mut paris, mut berlin) = pair();
+    *paris.wire.limit.lock() = Some((LIMIT, "too-large"));
+    let mut bodies = vec![large()];
+    bodies.extend((1..100).map(|number| number.to_string()));
+    for body in &bodies {
+        paris.rig.put_with("orders@berlin", body, in_group("g"));
+    }
+    keep_sending(&mut paris, &mut berlin);
+    let some = oncue_manager::api::DeadLetterFilter {
+        max: 50,
+        ..Default::default()
+    };
+    let (handle, holder) = (paris.rig.handle.clone(), crate::values::name(DEAD));
+    let redrive = handle.dead_letters().redrive(&holder, &some);
+    assert_eq!(paris.rig.ask(redrive).unwrap().done, 50);
+    keep_sending(&mut paris, &mut berlin);
+    assert_eq!(berlin.rig.depth("orders"), 0);
+
+    *paris.wire.limit.lock() = None;
+    assert_eq!(paris.redrive(), 100);
+    keep_sending(&mut paris, &mut berlin);
+    assert_eq!(arrived(&berlin, "orders"), bodies);
+}

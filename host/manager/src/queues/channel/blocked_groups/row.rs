@@ -25,8 +25,8 @@ const DELETED_PER_COMMIT: usize = 256;
 #[derive(Default)]
 pub(super) struct Row {
     revision: Option<Revision>,
-    /// The ids in the oldest page that still blocks the group.
-    oldest_page: Vec<MessageId>,
+    /// The ids in the pages that were read and that still block the group.
+    paged: Vec<MessageId>,
     /// The ids that are in no page, oldest first.
     listed: Vec<MessageId>,
     /// The keys of pages that no longer block the group, and that the next commit deletes.
@@ -47,32 +47,46 @@ impl Row {
             listed,
             ..Self::default()
         };
+        row.blocker = skip_to_blocker(shared, &mut row.listed)?;
         row.read_pages(shared, &page_prefix(key))?;
-        if row.blocker.is_none() {
-            row.blocker = skip_to_blocker(shared, &mut row.listed)?;
-        }
         Ok(row)
     }
 
-    /// Reads the group's pages, oldest first, until one of them has a blocking dead letter.
+    /// Reads every page that may have an older blocking dead letter than those found so far.
+    ///
+    /// The pages' keys sort by their lowest id. Their ranges can overlap, because a redriven
+    /// message can fail again under its old id.
     fn read_pages(&mut self, shared: &ManagerState, prefix: &str) -> Result<(), StoreError> {
         let mut after = prefix.to_owned();
         while let Some(key) = shared.store.state_keys(PAGES, Some(&after), 1)?.pop()
             && key.starts_with(prefix)
         {
             let page = read_ids(shared, PAGES, &key)?;
-            self.oldest_page = page.map(|(ids, _)| ids).unwrap_or_default();
-            self.blocker = skip_to_blocker(shared, &mut self.oldest_page)?;
-            if self.blocker.is_some() {
+            let mut ids = page.map(|(ids, _)| ids).unwrap_or_default();
+            if ids.first().is_some_and(|id| !self.would_be_oldest(*id)) {
                 break;
             }
-            match self.outdated_pages.len() < DELETED_PER_COMMIT {
-                true => self.outdated_pages.push(key.clone()),
-                false => self.has_more_outdated_pages = true,
+            match skip_to_blocker(shared, &mut ids)? {
+                Some(blocker) => self.note(blocker),
+                None if self.outdated_pages.len() < DELETED_PER_COMMIT => {
+                    self.outdated_pages.push(key.clone());
+                }
+                None => self.has_more_outdated_pages = true,
             }
+            self.paged.extend(ids);
             after = key;
         }
         Ok(())
+    }
+
+    fn would_be_oldest(&self, id: MessageId) -> bool {
+        self.blocker.is_none_or(|it| id.sequence <= it.id.sequence)
+    }
+
+    fn note(&mut self, letter: Blocker) {
+        if self.would_be_oldest(letter.id) {
+            self.blocker = Some(letter);
+        }
     }
 
     pub(super) fn add(&mut self, letter: Blocker) {
@@ -81,15 +95,13 @@ impl Row {
         if let Err(index) = (self.listed).binary_search_by_key(&sequence, |id| id.sequence) {
             self.listed.insert(index, letter.id);
         }
-        if self.blocker.is_none_or(|it| sequence <= it.id.sequence) {
-            self.blocker = Some(letter);
-        }
+        self.note(letter);
         self.has_grown = true;
     }
 
-    /// Returns the ids in the oldest page that blocks the group, followed by those in no page.
+    /// Returns the ids in the oldest pages that block the group, followed by those in no page.
     pub(super) fn oldest_and_newest(&self) -> impl Iterator<Item = MessageId> {
-        self.oldest_page.iter().chain(&self.listed).copied()
+        self.paged.iter().chain(&self.listed).copied()
     }
 
     /// Adds the changes to `unit`, together with a check that the record `key` is unchanged.
@@ -101,8 +113,9 @@ impl Row {
         if self.has_grown {
             while self.listed.len() > MAX_LISTED {
                 let page = Vec::from_iter(self.listed.drain(..MAX_LISTED));
-                let number = shared.store.next_id().sequence.0;
-                let page_key = format!("{prefix}{number:016x}", prefix = page_prefix(&key));
+                let (prefix, lowest) = (page_prefix(&key), page[0].sequence.0);
+                let unique = shared.store.next_id().sequence.0;
+                let page_key = format!("{prefix}{lowest:016x}/{unique:016x}");
                 unit.writes.push(write_row(PAGES, &page_key, &page));
             }
             unit.writes.push(write_row(NAMESPACE, &key, &self.listed));
