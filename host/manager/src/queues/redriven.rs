@@ -158,9 +158,8 @@ impl Redriven {
         let saved: Option<BTreeMap<QueueName, RedrivenRange>> =
             record.and_then(|(_, _, json)| serde_json::from_slice(json).ok());
         for (queue, range) in saved.into_iter().flatten() {
-            if range.is_live(now) {
-                self.widen(&queue, range, now);
-            }
+            let until = range.until.max(now);
+            self.widen(&queue, RedrivenRange { until, ..range }, now);
         }
     }
 }

@@ -35,7 +35,7 @@ fn just_redriven() -> Rig {
 fn a_redriven_message_that_expires_raises_an_alarm_even_after_a_restart() {
     let restarted = redriven().reopen(ManagerConfig::default(), Vec::new());
     let crashed = just_redriven().reopen(ManagerConfig::default(), Vec::new());
-    let stopped = redriven();
+    let stopped = just_redriven();
     stopped.clock.advance(7_200_000);
     let stopped = stopped.reopen(ManagerConfig::default(), Vec::new());
     for mut rig in [redriven(), restarted, crashed, stopped] {
