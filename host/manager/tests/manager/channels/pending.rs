@@ -12,7 +12,7 @@ use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::contract::transfer::Transfer;
-use oncue_store::MessageState;
+use oncue_store::{MessageState, Store as _};
 
 use super::groups::{arrived, in_group};
 use super::{DEAD, pair};
@@ -199,7 +199,12 @@ fn a_persistent_message_that_expires_at_the_sender_raises_an_alarm() {
             ..PutOptions::default()
         };
         paris.rig.put_with(target, "m", options);
-        (0..3).for_each(|_| paris.rig.advance(10_000));
+        for _ in 0..3 {
+            paris.rig.advance(10_000);
+            // Commits complete in order, so an empty one waits for the earlier ones.
+            let barrier = paris.store.commit(Default::default());
+            paris.rig.ask(barrier).unwrap();
+        }
         assert_eq!(paris.rig.depth("to.berlin"), 0);
         assert_eq!(paris.rig.alarm("messages-dropped").is_some(), is_reported);
     }
