@@ -90,6 +90,9 @@ function orExit(work) {
   }
 }
 
+/** For `require("./dir/" + name)`, esbuild uses its own table of files, and throws this itself. */
+const GLOB_MISS = /^( +throw )(new Error\("Module not found in bundle: " \+ (\w+)\);)$/gm;
+
 /** Returns the output of esbuild, rewritten for the engine. Every line keeps its number. */
 function rewrite(code, sourceType, placeOf) {
   const lowered = lowerAsync(restoreNames(code, sourceType), sourceType, placeOf);
@@ -116,6 +119,7 @@ if (errors.length > 0) process.exit(1);
 
 // Bundled apart, so that it is in the snapshot even when the handler's modules are not.
 const features = featuresOf(handler.code).map((module) => `import "./${module}";`);
+handler.code = handler.code.replace(GLOB_MISS, "$1oncue$$warnOfMissingPath($3), $2");
 handler.code = orExit(() => rewrite(handler.code, "commonjs", ownPlaces(handler)));
 const binding = new URL("../node_modules/componentize-qjs/package.json", import.meta.url);
 const runtime = await bundle({
@@ -143,7 +147,7 @@ writeFileSync("out/imports.json", JSON.stringify([...interfaces, ...runtime.inte
 // The code begins on the first line, so that its line numbers are those of the source map.
 writeFileSync(
   "out/bundle.js",
-  `function evaluate(module, exports, require) { ${handler.code}}
+  `function evaluate(module, exports, require, oncue$warnOfMissingPath) { ${handler.code}}
 import { start as oncue$start } from "./runtime.js";
 ${names.map((name, at) => `import * as oncue$${at} from ${name};`).join("\n")}
 export const { onOwnedMessage, onTrigger } = oncue$start(

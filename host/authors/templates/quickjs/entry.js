@@ -4,7 +4,12 @@
 import "./globals.js";
 import { requireAwaited } from "./frames.js";
 import { fromBinding } from "./integers.js";
-import { guardResources, hostInterface } from "./interfaces.js";
+import {
+  guardResources,
+  hostInterface,
+  logPendingWarnings,
+  warnOfMissingPath,
+} from "./interfaces.js";
 import { runToEnd, unfinished, unit } from "./loop.js";
 import { Promise } from "./promise.js";
 import { show } from "./show.js";
@@ -32,7 +37,7 @@ export function start(evaluate, interfaces, origins) {
   const provided = { ...interfaces, "oncue:kit/loop": { unfinished, unit } };
   const load = () => {
     const module = { exports: {} };
-    evaluate(module, module.exports, (name) => hostInterface(provided, name));
+    evaluate(module, module.exports, (name) => hostInterface(provided, name), warnOfMissingPath);
     const found = { onOwnedMessage: module.exports.default, ...module.exports };
     if (!EXPORTS.some((name) => typeof found[name]?.handle === "function")) {
       throw new Error('no handler; write: export default handler((message) => {}), of "oncue"');
@@ -48,6 +53,7 @@ export function start(evaluate, interfaces, origins) {
   const exported = (name, convert) => ({
     handle(input) {
       try {
+        logPendingWarnings();
         handlers ??= load();
         unit.number++;
         const returned = handlers[name].handle(convert ? convert(input) : input);

@@ -1,9 +1,10 @@
 // The host's interfaces as the bundle imports them.
 
 import { Message } from "oncue:handler/types@0.1.0";
+import { log } from "wasi:logging/logging@0.1.0-draft";
 import { BINDS_BIGINT, fromBinding } from "./integers.js";
 import { finishUnit, refuseLeftover, scheduler } from "./loop.js";
-import { needInstance } from "./snapshot.js";
+import { isBuilding, needInstance } from "./snapshot.js";
 import * as check from "./values.js";
 
 const { bytes, content, milliseconds, optional, string, u32 } = check;
@@ -130,9 +131,34 @@ export function guardResources(interfaces) {
   if (Cas) guardBytes(Cas, "current");
 }
 
+const MAX_MISSING_PATHS = 20;
+const missingPaths = new Set();
+const pendingWarnings = [];
+
+/** Logs the warnings that are pending. Those from build time are part of the snapshot. */
+export function logPendingWarnings() {
+  while (pendingWarnings.length > 0) log("warn", "bundle", pendingWarnings.shift());
+}
+
+/** Warns once about a path that is not in the bundle, because libraries often hide the error. */
+export function warnOfMissingPath(name) {
+  if (typeof name !== "string" || !/^\.{0,2}\//.test(name)) return;
+  if (missingPaths.has(name) || missingPaths.size >= MAX_MISSING_PATHS) return;
+  missingPaths.add(name);
+  pendingWarnings.push(
+    `require() or import() of ${JSON.stringify(name)} failed, because a handler cannot load ` +
+      "files at run time; if the file is needed, import it statically",
+  );
+  // Asking for an instance at build time would leave all modules out of the snapshot.
+  if (!isBuilding) logPendingWarnings();
+}
+
 /** An interface whose functions check their arguments, and may be called at the top of a module. */
 export function hostInterface(interfaces, name) {
-  if (!(name in interfaces)) throw new Error(`"${name}" is not in the bundle; import it by name`);
+  if (!(name in interfaces)) {
+    warnOfMissingPath(name);
+    throw new Error(`"${name}" is not in the bundle; import it by name`);
+  }
   const members = { ...interfaces[name] };
   // SQL and the rest of WASI are passed on as the binding has them, in both directions.
   const hasNumbers = name in PARAMETERS || name.startsWith("oncue:handler/");

@@ -4,7 +4,7 @@
 
 import { discardMicrotasks, runMicrotasks } from "./loop.js";
 
-let isBuilding = true;
+export let isBuilding = true;
 let wasAsked = false;
 
 /** Called by all that only a running instance can answer. */
