@@ -108,6 +108,40 @@ fn a_project_file_that_a_library_uses_fails_the_build_if_each_instance_imports_a
     assert_eq!(import(&varying(harmless)), Ok(()));
 }
 
+const DISCOVERY: &str = r#"
+import configparser, importlib, importlib.metadata, json, linecache, os, pathlib, pkgutil
+from oncue_entry import archive, files
+here = pathlib.Path.cwd()
+(here / "modes/live.py").write_text("")
+(here / "rates.egg-info").mkdir()
+files.TEMPORARY = "/none"
+files.install()
+archive.STANDARD_LIBRARY = json.__path__[0]
+archive.pack()
+archive.list_project()
+files.end_build()
+def refuses(kind, call, argument):
+    try: call(argument)
+    except kind: return True
+assert "decoder" in [it.name for it in pkgutil.iter_modules(json.__path__)]
+assert [it.name for it in pkgutil.iter_modules([f"{here}/modes"])] == ["live"]
+assert refuses(RuntimeError, importlib.import_module, "modes.live")
+assert refuses(ModuleNotFoundError, importlib.import_module, "modes.absent")
+assert refuses(RuntimeError, configparser.ConfigParser().read, here / "oncue-project.toml")
+assert configparser.ConfigParser().read(here / "absent.ini") == []
+assert linecache.getlines(f"{here}/app.py") == linecache.getlines(f"{here}/modes/live.py") == []
+assert list(importlib.metadata.distributions(path=[str(here)])) == []
+"#;
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_file_that_is_not_copied_is_listed_and_refuses_to_load() {
+    require(&["python3"]);
+    // The kit's own sockets need the host's interfaces.
+    let lines = "import modes, sys\nsys.modules['socket'] = os";
+    assert_eq!(import_then(lines, DISCOVERY), Ok(()));
+}
+
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_build_warns_of_a_project_module_that_only_a_function_imports() {

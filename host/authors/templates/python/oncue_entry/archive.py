@@ -1,15 +1,15 @@
 """Copies the standard library and the installed packages into the snapshot, so that a library can
 import a module late, read its data files and look up its own version. The project's own files are
-not copied, because its folder may hold secrets."""
+not copied, because its folder may hold secrets. Only their names and sizes are recorded."""
 
 import contextlib
 import os
 import sys
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterator
 
 from . import files
-from .imports import KIT, PROJECT
+from .imports import KIT, PROJECT, own
 
 # The limit for all files together, after compression.
 MAX_BYTES = 32 << 20
@@ -18,6 +18,11 @@ STANDARD_LIBRARY = os.path.dirname(contextlib.__file__)
 UNUSED = {"_pyrepl", "curses", "ensurepip", "idlelib", "pydoc_data", "tkinter", "turtledemo"}
 UNUSED |= {"bin", "componentize_py", "config-3.14-wasm32-wasi", "pip", "setuptools", "venv"}
 UNUSED_ENDINGS = (".a", ".c", ".dll", ".dylib", ".exe", ".h", ".pxd", ".pyd", ".pyi", ".pyx", ".so")
+# The limit for the names recorded in the project's subfolders, because each name takes memory.
+MAX_NAMES = 10_000
+TOOL_FOLDERS = {".git", ".hg", ".mypy_cache", ".ruff_cache", ".tox", ".venv", "node_modules"}
+# The import system and `importlib.metadata` would open these if they were listed.
+HIDDEN_ENDINGS = ("__pycache__", ".dist-info", ".egg-info")
 
 # Further folders to leave out, and the functions that adapters register to choose them.
 excluded: set[str] = set()
@@ -45,7 +50,7 @@ def _walk(path: str) -> Iterator[str]:
 
 
 def pack() -> None:
-    """Copies the files. The sources of modules that are already imported are not needed."""
+    """Copies the files. The sources of modules that are already imported are only listed."""
     for prepare in before_packing:
         prepare()
     imported = {vars(module).get("__file__") for module in _modules()}
@@ -56,8 +61,9 @@ def pack() -> None:
     for top in filter(os.path.exists, tops):
         for path in _walk(top):
             # An `__init__.py` stays, because it marks its folder as a package.
-            is_needed = path not in imported or path.endswith("/__init__.py")
-            if is_needed and not path.endswith(UNUSED_ENDINGS):
+            if path in imported and not path.endswith("/__init__.py"):
+                files.add_name(path, os.path.getsize(path), is_imported=True)
+            elif not path.endswith(UNUSED_ENDINGS):
                 with open(path, "rb") as file:
                     sizes[os.path.basename(top)] += files.add(path, file.read())
         if sizes.total() > MAX_BYTES:
@@ -66,3 +72,37 @@ def pack() -> None:
             error.add_note(f"error: {error}; the largest are {largest}")
             error.add_note("help: delete .venv, and list only what the handler needs")
             raise error
+
+
+def _entries(folder: str) -> list[str] | None:
+    """Returns the paths in a folder of the project, or `None` if they are not to be recorded."""
+    if os.path.basename(folder) in TOOL_FOLDERS:
+        return None
+    try:
+        names = os.listdir(folder)
+    except OSError:
+        return None
+    return [f"{folder}/{name}" for name in names if not name.endswith(HIDDEN_ENDINGS)]
+
+
+def list_project() -> None:
+    """Records the names of the project's files, so that a search does not silently miss them.
+    Call it after `pack`, whose files it does not replace."""
+    imported = {vars(module).get("__file__") for module in _modules()}
+    imported.update(spec.origin for spec, _ in own.values())
+    # The search is breadth-first, so that the limit affects the deepest folders.
+    paths, remaining = deque(_entries(PROJECT.rstrip("/")) or ()), MAX_NAMES
+    while paths:
+        path = paths.popleft()
+        if not os.path.isdir(path):
+            # A symbolic link may be broken, or lead out of the folders that the build can read.
+            size = os.path.getsize(path) if os.path.exists(path) else 0
+            files.add_name(path, size, is_imported=path in imported)
+            continue
+        entries = _entries(path)
+        if entries is None or len(entries) > remaining or f"{path}/pyvenv.cfg" in entries:
+            files.add_folder(path, is_listed=False)
+        else:
+            files.add_folder(path, is_listed=True)
+            paths += entries
+            remaining -= len(entries)

@@ -14,7 +14,7 @@ import sys
 import time
 import zlib
 from collections.abc import Callable, Iterator
-from types import SimpleNamespace
+from types import FrameType, SimpleNamespace
 from typing import Any
 
 TEMPORARY = "/tmp"
@@ -76,14 +76,62 @@ class _Folder(_Inode, dict[str, Any]):
         return node
 
 
+class _Omitted:
+    """A file that is listed, but whose content is not in the component."""
+
+    __slots__ = ("is_imported", "size")
+
+    def __init__(self, size: int, is_imported: bool) -> None:
+        self.size, self.is_imported = size, is_imported
+
+    def __len__(self) -> int:
+        return self.size
+
+
+class _Unlisted(dict[str, Any]):
+    """A folder whose entries the build did not record."""
+
+
 # A folder is a dictionary. A read-only file is a tuple of its size and its compressed content.
-Node = dict[str, Any] | _Content | tuple[int, bytes]
+Node = dict[str, Any] | _Content | _Omitted | tuple[int, bytes]
 _root: dict[str, Any] = {"tmp": _Folder(0o777)}
 
 
 def _error(number: int, path: object = None) -> OSError:
     hint = f"; a handler can write only in {TEMPORARY}" if number == errno.EROFS else ""
     return OSError(number, os.strerror(number) + hint, path)
+
+
+def _omitted_error(path: Any, node: _Omitted) -> Exception:
+    """Returns the error for opening an omitted file. It is normally not an `OSError`, which
+    `ConfigParser.read` and many other callers take to mean that an optional file is absent."""
+    name = os.fsdecode(path)
+    fix = "import it with an import statement" if name.endswith(".py") else "read it"
+    reason = f"the build did not copy this file into the component; {fix} in top-level code"
+    # Tracebacks, warnings and `inspect` look for source code, and work without it.
+    wants_source = node.is_imported
+    frame: FrameType | None = sys._getframe()
+    while frame is not None:
+        function = frame.f_code.co_name
+        if function == "get_source" or frame.f_globals.get("__name__") == "linecache":
+            wants_source = True
+            break
+        # Except in `get_source`, a loader needs the content.
+        wants_source = wants_source and function != "get_data"
+        frame = frame.f_back
+    if node.is_imported:
+        reason = "the component has this module but not its source; import it by its usual name"
+        reason += ", or read the file in top-level code"
+    if wants_source:
+        return FileNotFoundError(errno.ENOENT, reason, path)
+    return RuntimeError(f'cannot load "{name}": {reason}')
+
+
+def _unlisted_error(path: Any) -> RuntimeError:
+    return RuntimeError(
+        f'cannot search "{os.fsdecode(path)}": the build did not record the folder, because it is '
+        "too large or belongs to a tool; search a narrower path, or do so in top-level code"
+    )
 
 
 def _absolute(path: Any) -> str:
@@ -114,6 +162,8 @@ def _find(path: Any) -> Node:
         elif name in folder:
             nodes.append(folder[name])
         elif name not in ("", "."):
+            if isinstance(folder, _Unlisted):
+                raise _unlisted_error(path)
             raise _error(errno.ENOENT, path)
     return nodes[-1]
 
@@ -127,6 +177,8 @@ def _inode(path: Any) -> _Inode:
 def _folder(path: Any) -> dict[str, Any]:
     if not isinstance(node := _find(path), dict):
         raise _error(errno.ENOTDIR, path)
+    if isinstance(node, _Unlisted):
+        raise _unlisted_error(path)
     return node
 
 
@@ -140,14 +192,30 @@ def _writable(path: Any) -> tuple[_Folder, str]:
     return folder, name
 
 
-def add(path: str, content: bytes) -> int:
-    """Adds a read-only file, and returns the number of bytes that it occupies."""
+def _add(path: str, node: Node) -> None:
+    """Adds a node and the folders above it, unless the path exists."""
     *folders, name = path.strip("/").split("/")
     folder = _root
     for part in folders:
         folder = folder.setdefault(part, {})
-    folder[name] = (len(content), zlib.compress(content, 1))
-    return len(folder[name][1])
+    folder.setdefault(name, node)
+
+
+def add(path: str, content: bytes) -> int:
+    """Adds a read-only file, and returns the number of bytes that it occupies."""
+    compressed = zlib.compress(content, 1)
+    _add(path, (len(content), compressed))
+    return len(compressed)
+
+
+def add_name(path: str, size: int, is_imported: bool) -> None:
+    """Adds a file that appears in listings but cannot be opened."""
+    _add(path, _Omitted(size, is_imported))
+
+
+def add_folder(path: str, is_listed: bool) -> None:
+    """Adds a read-only folder. Searching a folder that is not listed raises an error."""
+    _add(path, {} if is_listed else _Unlisted())
 
 
 class _File(io.RawIOBase):
@@ -259,6 +327,8 @@ def _open_path(path: Any, flags: int, mode: int = 0o666) -> _File:
         raise _error(errno.EISDIR, path)
     if flags & os.O_DIRECTORY:
         raise _error(errno.ENOTDIR, path)
+    if isinstance(node, _Omitted):
+        raise _omitted_error(path, node)
     if flags & os.O_TRUNC and isinstance(node, _Content):
         node.clear()
         node.touch()

@@ -34,6 +34,7 @@ def seal(kit_modules: set[str], discard: Callable[[], None], warm_up: Callable[[
     """Prepares the interpreter for running without files, and for cheap instances."""
     if _uses_libraries(kit_modules):
         archive.pack()
+    archive.list_project()
     imports.import_encodings()
     exits.end_build()
     discard()
