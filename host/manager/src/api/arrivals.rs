@@ -118,8 +118,8 @@ impl<'a> Arrivals<'a> {
             if carried.expiry == Some(0)
                 && carried.dead_letter.is_none()
                 && !self.has_dead_letter_exchange(&carried.to)
+                && self.drop_expired(carried)
             {
-                self.note_expiry(carried);
                 continue;
             }
             self.shared.check_no_switch(&carried.to)?;
@@ -224,17 +224,24 @@ impl<'a> Arrivals<'a> {
     }
 
     /// Records that `carried` is dropped because it expired in transit.
-    fn note_expiry(&mut self, carried: &Carried) {
-        self.expired += 1;
+    ///
+    /// Returns false instead if the loss needs an alarm for a queue that the sender has no right
+    /// to. The caller must then refuse the message as usual, which makes it a dead letter.
+    fn drop_expired(&mut self, carried: &Carried) -> bool {
         let queue = self.shared.localized(&carried.to);
         let loss = match is_marked(&carried.properties) {
-            true => Loss::RedrivenExpired,
-            false if carried.persistent && !is_reply_queue(&queue) => Loss::ExpiredInTransit,
-            false => return,
+            true => Some(Loss::RedrivenExpired),
+            false if carried.persistent && !is_reply_queue(&queue) => Some(Loss::ExpiredInTransit),
+            false => None,
         };
-        if self.rights.queues.has(&queue) {
+        if let Some(loss) = loss {
+            if !self.rights.queues.has(&queue) {
+                return false;
+            }
             self.lost.entry((queue, loss)).or_default().push(carried.id);
         }
+        self.expired += 1;
+        true
     }
 
     /// Returns whether `queue` passes its expired messages on, as a delay queue does.

@@ -229,3 +229,15 @@ fn a_persistent_message_that_expires_in_an_unconfirmed_batch_raises_an_alarm() {
         assert_eq!(berlin.rig.alarm("messages-dropped").is_some(), persistent);
     }
 }
+
+#[test]
+fn an_expired_message_that_the_sender_may_not_deliver_becomes_a_dead_letter() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("first", &mut berlin);
+    berlin.rights.queues = VisibleQueues::by(|_| false);
+    paris.rig.put("orders@berlin", "m");
+    let mut transfer: Transfer = decode(&paris.cut()).unwrap();
+    transfer.batch.as_mut().unwrap().messages[0].expiry = Some(0);
+    berlin.receive(encode(&transfer).unwrap());
+    assert_eq!((berlin.rig.depth(DEAD), berlin.rig.depth("orders")), (1, 1));
+}
