@@ -121,6 +121,23 @@ pub(super) fn wasmcloud_messaging_echo() {
     assert_eq!(outcome_of(&record, &id), "committed", "{record}");
 }
 
+/// Checks that a forwarded request keeps its correlation, expiry time and position in its group.
+fn forwards_a_request(host: &Host, name: &str) {
+    let headers = [
+        ("oncue-reply-to", "elsewhere"),
+        ("oncue-expiry", "1h"),
+        ("oncue-group", "g"),
+        ("oncue-group-sequence", "3"),
+    ];
+    let id = host.put_with(name, &headers, b"pass it on");
+    let record = host.record_of(name, &id);
+    assert_eq!(outcome_of(&record, &id), "committed", "{record}");
+    let copy = host.browse("echoed").pop().expect("a copy");
+    assert_eq!(copy["correlation-id"], id.as_str(), "{copy}");
+    assert_eq!(copy["group-sequence"], 3, "{copy}");
+    assert!(!copy["expires"].is_null(), "{copy}");
+}
+
 pub(super) fn wasi_messaging_echo() {
     let name = "wasi-messaging-echo";
     let (_home, host) = host_with(name, "wasi-messaging");
@@ -157,6 +174,7 @@ pub(super) fn wasi_messaging_echo() {
     assert_eq!(sent["properties"], json!({"size": "large"}), "{sent}");
     assert_eq!(sent["correlation-id"], "order 7", "{sent}");
     assert!(sent["reply-to"].is_null(), "{sent}");
+    forwards_a_request(&host, name);
     let (_, answer) = answering(&host, "12 florins", || {
         reply_to(&host, name, &[], "ask questions how much?")
     });

@@ -77,7 +77,6 @@ impl Task {
         queue: &QueueName,
     ) -> PutRequest {
         let header = &message.message.header;
-        let now = message.skew.to_wall(self.shared.now());
         // The copy gets a new id, but the requester matches the reply by the original's id. An
         // AMQP publisher is the exception, because it never learns that id.
         let knows_id = |reply_to| is_reply_queue(reply_to) || header.amqp.is_none();
@@ -85,14 +84,7 @@ impl Task {
         let mut properties = header.properties.clone();
         // The host added these properties, so they could take the copy over the property limits.
         properties.retain(|(name, _)| name != OWN_EXPIRY && name != OWN_PRIORITY);
-        let expiry = (self.shared.inherited_expiry(&message.queue, header))
-            .filter(|at| !is_reply_lifetime(message, *at))
-            .map(|at| at.since(now));
-        // The host keeps a dead letter that expires, but the copy is an ordinary message.
-        if expiry.is_some() && message.message.dead_letter.is_some() {
-            mark_properties(&mut properties);
-        }
-        let options = PutOptions {
+        let mut options = PutOptions {
             correlation_id: match is_awaited {
                 true => Some(correlation(header)),
                 false => header.correlation_id.clone(),
@@ -105,10 +97,10 @@ impl Task {
             content_type: header.content_type.clone(),
             properties,
             delay: None,
-            expiry,
+            expiry: None,
             idempotency_key: None,
             restarts_hops: false,
-            inherits_expiry: expiry.is_some(),
+            inherits_expiry: false,
             is_repeat_only: false,
             allows_copy_key: false,
             amqp: header
@@ -117,10 +109,26 @@ impl Task {
                 .map(crate::contract::amqp::forwarded)
                 .or_else(|| self.shared.return_route(&message.queue, queue)),
         };
+        self.inherit_expiry(message, &mut options);
         PutRequest {
             queue: queue.clone(),
             body,
             options,
+        }
+    }
+
+    /// Sets the expiry in `options`, so that a copy of `message` cannot outlive the original.
+    pub fn inherit_expiry(&self, message: &Delivered, options: &mut PutOptions) {
+        let now = message.skew.to_wall(self.shared.now());
+        options.expiry = (self
+            .shared
+            .inherited_expiry(&message.queue, &message.message.header))
+        .filter(|at| !is_reply_lifetime(message, *at))
+        .map(|at| at.since(now));
+        options.inherits_expiry = options.expiry.is_some();
+        // The host keeps a dead letter that expires, but the copy is an ordinary message.
+        if options.inherits_expiry && message.message.dead_letter.is_some() {
+            mark_properties(&mut options.properties);
         }
     }
 }

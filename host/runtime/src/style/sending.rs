@@ -20,13 +20,18 @@ pub(super) fn queue_name(text: &str) -> Result<QueueName, PortError> {
     QueueName::new(text).map_err(unknown)
 }
 
-/// Puts a message as part of the unit of work. A put to the current message's `reply-to` queue is
-/// treated as a reply. Its correlation id is derived from the current message, unless the guest has
-/// set one.
+/// Puts a message as part of the unit of work.
+///
+/// A put to the current message's `reply-to` queue is a reply, and a put with the same `reply-to`
+/// passes the request on. Both get the correlation id that the requester waits for, unless the
+/// guest has set one.
 pub(super) async fn put(guest: &mut Guest, mut request: PutRequest) -> wasmtime::Result<Sent> {
     if let Some(message) = &guest.in_flight {
         let header = &message.message.header;
-        if header.reply_to.as_ref() == Some(&request.queue) {
+        let is_awaited = header.reply_to.as_ref().is_some_and(|queue| {
+            *queue == request.queue || request.options.reply_to.as_ref() == Some(queue)
+        });
+        if is_awaited {
             let known = &mut request.options.correlation_id;
             known.get_or_insert_with(|| correlation(header));
         }

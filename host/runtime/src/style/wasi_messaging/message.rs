@@ -65,6 +65,11 @@ impl Message {
         self.received.as_ref()
     }
 
+    /// Returns the received message, unless the guest has replaced its body.
+    pub(super) fn original(&self) -> Option<&Delivered> {
+        self.received.as_deref().filter(|_| self.data.is_none())
+    }
+
     /// Returns the number of bytes of host memory used by the body, metadata and content type that
     /// the guest has set.
     pub(super) fn kept_bytes(&self) -> u64 {

@@ -22,6 +22,7 @@ const CORRELATION_ID: &str = "oncue-correlation-id";
 const REPLY_TO: &str = "oncue-reply-to";
 const GROUP: &str = "oncue-group";
 const PRIORITY: &str = "oncue-priority";
+const WRITABLE: [&str; 4] = [CORRELATION_ID, REPLY_TO, GROUP, PRIORITY];
 
 // Read-only names.
 const ID: &str = "oncue-id";
@@ -91,15 +92,14 @@ pub(super) fn of(delivered: &Delivered) -> Metadata {
 /// Concatenates a message's application `properties` and its built-in `fields` into the metadata
 /// that the guest sees.
 ///
-/// Properties with reserved names in [`READ_ONLY`], such as `oncue-put-by`, are dropped so that a
-/// sender cannot forge those fields.
+/// A property that has the name of a field is dropped, so that a sender cannot forge the field. For
+/// example, a forward would turn the property `oncue-reply-to` into an unchecked reply address.
 fn joined(
     properties: &[(String, String)],
     fields: impl Iterator<Item = (String, String)>,
 ) -> Metadata {
-    let shown = properties
-        .iter()
-        .filter(|(name, _)| !READ_ONLY.contains(&name.as_str()));
+    let is_field = |name: &str| READ_ONLY.contains(&name) || WRITABLE.contains(&name);
+    let shown = properties.iter().filter(|(name, _)| !is_field(name));
     shown.cloned().chain(fields).collect()
 }
 
@@ -182,9 +182,9 @@ mod tests {
     }
 
     #[test]
-    fn a_property_cannot_pose_as_a_read_only_field() {
+    fn a_property_cannot_pose_as_a_field() {
         let own = ("oncue-schedule-time", "1");
-        let properties = pairs(&[(PUT_BY, "admin"), own, (ID, "7")]);
+        let properties = pairs(&[(PUT_BY, "admin"), own, (ID, "7"), (REPLY_TO, "private")]);
         let found = joined(&properties, pairs(&[(PUT_BY, "shop")]).into_iter());
         assert_eq!(found, pairs(&[own, (PUT_BY, "shop")]));
     }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use oncue_core::names::QueueName;
-use oncue_manager::contract::port::{MAX_WAIT, PutRequest};
+use oncue_manager::contract::port::{MAX_WAIT, PutOptions, PutRequest};
 use oncue_manager::tasks::puts::correlation;
 use wasmtime::component::{LinkerInstance, Resource, ResourceType};
 
@@ -126,7 +126,17 @@ async fn send(
     let message = take(guest, message)?;
     Client::check(guest, client)?.map_err(SendError)?;
     let queue = queue_name(topic).map_err(SendError)?;
-    let options = options(&message, &queue)?;
+    let mut options = options(&message, &queue)?;
+    if let Some(original) = message.original() {
+        let header = &original.message.header;
+        guest.session()?.inherit_expiry(original, &mut options);
+        options.persistent = header.persistent.then_some(true);
+        options.group_sequence = (header.group_sequence).filter(|_| options.group == header.group);
+    }
+    let asked = guest.in_flight.as_ref();
+    if asked.is_some_and(|it| it.message.header.reply_to.as_ref() == Some(&queue)) {
+        drop_received_correlation(&message, &mut options);
+    }
     let body = message.into_body(guest)?;
     let request = PutRequest {
         queue,
@@ -137,10 +147,16 @@ async fn send(
     Ok(())
 }
 
-fn options(
-    message: &Message,
-    queue: &QueueName,
-) -> Result<oncue_manager::contract::port::PutOptions, CallError> {
+/// Removes the correlation id from a reply if `message` arrived with that id. The reply to a nested
+/// request carries that request's id, which the original requester does not know.
+fn drop_received_correlation(message: &Message, options: &mut PutOptions) {
+    let received = message.delivered();
+    if received.is_some_and(|it| it.message.header.correlation_id == options.correlation_id) {
+        options.correlation_id = None;
+    }
+}
+
+fn options(message: &Message, queue: &QueueName) -> Result<PutOptions, CallError> {
     let options = metadata::options(message.metadata(), message.content_type(), queue);
     Ok(options.map_err(SendError)?)
 }
@@ -190,6 +206,7 @@ async fn reply(
         return Ok(());
     };
     let mut options = options(&message, &queue)?;
+    drop_received_correlation(&message, &mut options);
     let known = &mut options.correlation_id;
     known.get_or_insert_with(|| correlation(header));
     let body = message.into_body(guest)?;
