@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, Response, StatusCode};
 use http_body_util::BodyExt;
 use oncue_core::escape::decode;
@@ -199,9 +199,17 @@ fn options(headers: &HeaderMap) -> PutOptions {
         let name = name.as_str().strip_prefix(PROPERTY_PREFIX)?;
         Some((text(name.as_bytes()), text(value.as_bytes())))
     });
+    let mut properties = Vec::from_iter(properties);
+    // A consumer cannot read a compressed body without this header. `/v1` stores it likewise.
+    let name = CONTENT_ENCODING.to_string();
+    if properties.iter().all(|(known, _)| *known != name) {
+        let codings = headers.get_all(CONTENT_ENCODING).iter();
+        let codings = codings.filter(|it| !it.as_bytes().eq_ignore_ascii_case(b"identity"));
+        properties.extend(codings.map(|it| (name.clone(), text(it.as_bytes()))));
+    }
     PutOptions {
         content_type: headers.get(CONTENT_TYPE).map(|it| text(it.as_bytes())),
-        properties: properties.collect(),
+        properties,
         ..PutOptions::default()
     }
 }
@@ -250,11 +258,16 @@ mod tests {
             ("oncue-property-region", "e%75"),
             ("oncue-property-%52egion", "us"),
             ("x-other", "y"),
+            ("content-encoding", "gzip"),
         ]));
         assert_eq!(options.content_type.as_deref(), Some("application/json"));
         let mut properties = options.properties;
         properties.sort();
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        assert_eq!(properties, [pair("Region", "us"), pair("region", "eu")]);
+        let encoding = pair("content-encoding", "gzip");
+        assert_eq!(
+            properties,
+            [pair("Region", "us"), encoding, pair("region", "eu")]
+        );
     }
 }
