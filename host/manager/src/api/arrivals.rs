@@ -171,9 +171,9 @@ impl<'a> Arrivals<'a> {
             .map(|queue| shared.name_here(&queue, self.from));
         crate::queues::reply_addresses::localize_reply_address(&mut options);
         if let Some(publication) = options.amqp.take() {
-            options.amqp = self
-                .sender()
-                .with_permitted_keys(publication, &shared.localized(&carried.to));
+            let (sender, to) = (self.sender(), shared.localized(&carried.to));
+            let permitted = sender.with_permitted_keys(publication, &to);
+            options.amqp = permitted.and_then(|it| sender.with_origin(it, &to));
         }
         if options.uses_amqp() {
             shared.require_amqp()?;

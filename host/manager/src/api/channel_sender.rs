@@ -1,7 +1,7 @@
 //! Checks the queue names inside a received message against the sending queue manager's rights.
 //! Routing keys, dead-letter records and reply-to addresses can all direct later messages.
 
-use oncue_core::amqp::{BCC, CC, Publication};
+use oncue_core::amqp::{BCC, CC, Properties, Publication};
 use oncue_core::code::Code;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::Put;
@@ -50,6 +50,34 @@ impl ChannelSender<'_> {
             true => copy.with_headers(&[(CC, None), (BCC, None)]),
             false => copy,
         })
+    }
+
+    /// Appends `@SENDER` to the exchange name and the `user-id` of `sent`, so that a consumer of
+    /// `to` cannot mistake them for those of this queue manager.
+    ///
+    /// Both stay unchanged if the sender may act for its clients on `to`, as a queue move requires.
+    #[cold]
+    pub(super) fn with_origin(&self, mut sent: Publication, to: &QueueName) -> Option<Publication> {
+        if self.rights.forwards.has(to) {
+            return Some(sent);
+        }
+        let qualified = |name: &str| {
+            let room = usize::from(u8::MAX) - self.from.as_str().len() - 1;
+            format!("{}@{}", &name[..name.floor_char_boundary(room)], self.from)
+        };
+        if let Some(user) = sent.properties().user_id {
+            let user = qualified(&String::from_utf8_lossy(user));
+            sent = sent.with_properties(&Properties {
+                user_id: Some(user.as_bytes()),
+                ..sent.properties()
+            });
+        }
+        match sent.exchange() {
+            "" => Some(sent),
+            exchange => sent
+                .with_route(&qualified(exchange), sent.routing_key())
+                .ok(),
+        }
     }
 
     /// Returns the queue to which a dead letter from another queue manager may be redriven.

@@ -152,6 +152,31 @@ fn a_sender_cannot_store_routing_keys_of_queues_that_it_may_not_transfer_to() {
     }
 }
 
+#[test]
+fn a_senders_exchange_and_user_id_do_not_look_local() {
+    for (may_move, exchange, user) in [(false, "paid@paris", "bank@paris"), (true, "paid", "bank")]
+    {
+        let (mut paris, mut berlin) = pair();
+        berlin.rights.forwards = VisibleQueues::by(move |_| may_move);
+        let properties = Properties {
+            user_id: Some(b"bank"),
+            ..Properties::default()
+        };
+        let sent = PutOptions {
+            amqp: Some(Publication::new("paid", "key", &properties.encode()).unwrap()),
+            ..PutOptions::default()
+        };
+        paris.rig.put_with("orders@berlin", "m", sent);
+        paris.send_to(&mut berlin);
+        let arrived = only_header(&berlin.rig, "orders").amqp.unwrap();
+        assert_eq!(
+            (arrived.exchange(), arrived.routing_key()),
+            (exchange, "key")
+        );
+        assert_eq!(arrived.properties().user_id, Some(user.as_bytes()));
+    }
+}
+
 fn declare_delay(site: &mut Site, queue: &str, next: &str) {
     let arguments = [
         ("x-message-ttl", Integer(5_000)),
