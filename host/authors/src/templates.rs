@@ -293,6 +293,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             python!("oncue_entry/locales.py"),
             python!("oncue_entry/log_buffers.py"),
             python!("oncue_entry/log_level.py"),
+            python!("oncue_entry/lookups.py"),
             python!("oncue_entry/net/__init__.py"),
             python!("oncue_entry/net/exchange.py"),
             python!("oncue_entry/net/sockets.py"),

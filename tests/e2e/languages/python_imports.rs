@@ -142,6 +142,65 @@ fn a_file_that_is_not_copied_is_listed_and_refuses_to_load() {
     assert_eq!(import_then(lines, DISCOVERY), Ok(()));
 }
 
+const LOOKUPS: &str = r#"
+import errno, os
+from oncue_entry import archive, files, lookups
+files.TEMPORARY = "/none"
+files.install()
+lookups.install()
+import app
+def outcome(source):
+    try: return eval(source, vars(app))
+    except Exception as error: return type(error)
+def check():
+    for source in [
+        "os.path.exists('README.md')", "os.access('README.md', os.R_OK)", "glob.glob('*.md')",
+        "glob.glob('modes/*')", "pathlib.Path('README.md').is_file()",
+        "configparser.ConfigParser().read('README.md')",
+    ]:
+        assert outcome(source) is RuntimeError, source
+    for source in ["os.path.exists('absent')", "os.access('modes', os.W_OK)"]:
+        assert outcome(source) is False, source
+    assert issubclass(outcome("open('modes/new', 'w')"), OSError)
+# WASI refuses to follow a link out of the project with this error.
+def stat(path): raise OSError(errno.EPERM, "")
+app.follow = files._Switch(stat, stat)
+assert outcome("follow(__file__)") is RuntimeError
+os.chdir("/")
+check()
+assert outcome("os.path.exists('../rates.ini')") is False
+assert ["../rates.ini" in it for it in lookups.warnings] == [True]
+archive.list_project()
+files.end_build()
+check()
+assert outcome("os.makedirs('modes', exist_ok=True)") is OSError
+assert outcome("os.path.exists('/modes')") is False
+assert outcome("(pathlib.Path.cwd() / 'modes').exists()") is RuntimeError
+"#;
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_lookup_that_would_miss_a_project_file_is_reported() {
+    require(&["python3"]);
+    let lines = "import configparser, glob, pathlib";
+    assert_eq!(import_then(lines, LOOKUPS), Ok(()));
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn the_build_warns_of_sys_maxsize() {
+    require(&["python3"]);
+    let lines = "import sys as system\n\
+        def limit(queue): return queue.maxsize\n\
+        def cheapest(): return system.maxsize\n\
+        from sys import argv, maxsize";
+    let script = "import os\nfrom oncue_entry import exits\n\
+        os.makedirs('out', exist_ok=True)\nexits.end_build()\n\
+        places = [line.split()[1] for line in open('out/warnings')]\n\
+        assert places == ['app.py:4:', 'app.py:5:'], places";
+    assert_eq!(import_then(lines, script), Ok(()));
+}
+
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_build_warns_of_a_project_module_that_only_a_function_imports() {

@@ -12,7 +12,7 @@ from wit_world.imports.types import Failure, Failure_Defer, Failure_Reject, Fail
 
 import oncue
 
-from . import files, imports, locales, strftime, unfinished, warm_up
+from . import files, imports, locales, lookups, strftime, unfinished, warm_up
 from .seal import seal
 from .snapshot import Snapshot
 
@@ -23,6 +23,7 @@ del Err.__setattr__
 
 files.install()
 locales.install()
+lookups.install()
 strftime.install()
 unfinished.guard_units()
 _snapshot = Snapshot()

@@ -3,12 +3,13 @@ import a module late, read its data files and look up its own version. The proje
 not copied, because its folder may hold secrets. Only their names and sizes are recorded."""
 
 import contextlib
+import errno
 import os
 import sys
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 
-from . import files
+from . import files, lookups
 from .imports import KIT, PROJECT, own
 
 # The limit for all files together, after compression.
@@ -96,7 +97,12 @@ def list_project() -> None:
         path = paths.popleft()
         if not os.path.isdir(path):
             # A symbolic link may be broken, or lead out of the folders that the build can read.
-            size = os.path.getsize(path) if os.path.exists(path) else 0
+            try:
+                size = os.path.getsize(path)
+            except OSError as error:
+                size = 0
+                if error.errno == errno.EPERM:
+                    lookups.warn_of_link(path)
             files.add_name(path, size, is_imported=path in imported)
             continue
         entries = _entries(path)

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from . import imports, unfinished
+from . import imports, lookups, unfinished
 
 # The exit functions of these packages normally only release resources.
 HARMLESS = {"certifi", "openpyxl", *sys.stdlib_module_names}
@@ -91,6 +91,12 @@ def end_build() -> None:
     buffering = {"logging"} if _has_buffering_log_handler() else set()
     with open(f"{imports.PROJECT}out/warnings", "w") as file:
         file.writelines(map(_warning, sorted(_packages | buffering)))
+        file.writelines(sorted(lookups.warnings))
+        for place in imports.uses_of_maxsize():
+            file.write(
+                f"warning: {place}: sys.maxsize is only 2147483647 in a handler; "
+                "use math.inf or 2**63 - 1 if values can be larger\n"
+            )
         for module in sorted(imports.run_early):
             file.write(
                 f"warning: only a function imports {module}, but the build runs its top-level code "

@@ -35,6 +35,9 @@ _descriptors = itertools.count(FIRST_DESCRIPTOR)
 _inodes = itertools.count(1)
 _is_building = True
 _latest_time = PACKED_AT * 10**9
+# `lookups` sets these. They take a path, the errno of a miss, and whether the real files are used.
+check_listing: Callable[[Any, bool], None] | None = None
+check_miss: Callable[[Any, int | None, bool], None] | None = None
 
 
 def _now() -> int:
@@ -484,7 +487,7 @@ def _rename(source: Any, target: Any, **_: object) -> None:
 
 
 def _access(path: Any, mode: int, **_: object) -> bool:
-    if not os.path.exists(path) or (mode & os.W_OK and not _is_temporary(path)):
+    if (mode & os.W_OK and not _is_temporary(path)) or not os.path.exists(path):
         return False
     return not mode & os.X_OK or bool(_stat(path).st_mode & (stat.S_IFDIR | 0o111))
 
@@ -534,6 +537,18 @@ OS_FUNCTIONS: dict[str, Callable[..., Any]] = {
 }
 
 
+def _is_lookup(name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+    """Returns whether a call of the named file function only reads."""
+    mode = args[1] if len(args) > 1 else kwargs.get("flags", kwargs.get("mode", "r"))
+    if name == "access":
+        return not mode & os.W_OK
+    if name == "open" and isinstance(mode, str):
+        return mode.strip("bt") == "r"
+    if name == "open":
+        return mode & os.O_ACCMODE == os.O_RDONLY and not mode & (os.O_CREAT | os.O_TRUNC)
+    return name in ("listdir", "lstat", "scandir", "stat")
+
+
 class _Switch:
     """Calls the real function or its replacement, depending on the path or descriptor. Like a
     built-in function, it does not become a method when a class stores it."""
@@ -550,7 +565,20 @@ class _Switch:
             is_real = _is_building and not _is_temporary(target)
         if not is_real and any(kwargs[it] is not None for it in kwargs if it.endswith("dir_fd")):
             raise NotImplementedError("a handler cannot use dir_fd; pass the whole path")
-        return (self._real if is_real else self._replacement)(*args, **kwargs)
+        name = self.__name__
+        has_path = not isinstance(target, int) and kwargs.get("dir_fd") is None
+        if check_listing and has_path and name in ("listdir", "scandir"):
+            check_listing(target, is_real)
+        try:
+            result = (self._real if is_real else self._replacement)(*args, **kwargs)
+        except OSError as error:
+            if check_miss and has_path and _is_lookup(name, args, kwargs):
+                check_miss(target, error.errno, is_real)
+            raise
+        # The real `access` returns False instead of raising an error.
+        if result is False and is_real and has_path and _is_lookup(name, args, kwargs):
+            os.path.exists(target)
+        return result
 
 
 def install() -> None:

@@ -138,6 +138,30 @@ def mentions(name: str) -> bool:
     return any(name in it.co_names for _, code in own.values() for it in (code, *_functions(code)))
 
 
+def _maxsize_lines(code: CodeType, names: set[str]) -> Iterator[int]:
+    """Yields the lines that use `sys.maxsize`, given the names under which `sys` is imported."""
+    steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+    imported = None
+    for before, step in zip(steps, steps[1:], strict=False):
+        if step.opname == "IMPORT_NAME":
+            imported = step.argval
+        elif step.opname in ("IMPORT_FROM", "LOAD_ATTR") and step.argval == "maxsize":
+            owner = imported if step.opname == "IMPORT_FROM" else before.argval
+            # One instruction can store or load two local variables.
+            if (owner[-1] if owner and isinstance(owner, tuple) else owner) in names:
+                yield step.positions.lineno
+
+
+def uses_of_maxsize() -> Iterator[str]:
+    """Yields the file and line of each use of `sys.maxsize` in the project's modules."""
+    for name, (_, code) in sorted(own.items()):
+        variables = getattr(sys.modules.get(name), "__dict__", {})
+        names = {"sys", *(key for key, value in variables.items() if value is sys)}
+        codes = [it for it in (code, *_functions(code)) if "maxsize" in it.co_names]
+        for line in sorted({line for it in codes for line in _maxsize_lines(it, names)}):
+            yield f"{code.co_filename.removeprefix(PROJECT)}:{line}"
+
+
 def may_be_async() -> bool:
     """Whether asyncio is imported, or the project has an `async def`."""
     functions = (function for _, code in own.values() for function in _functions(code))
