@@ -173,7 +173,7 @@ impl<'a> Arrivals<'a> {
         if let Some(publication) = options.amqp.take() {
             let (sender, to) = (self.sender(), shared.localized(&carried.to));
             let permitted = sender.with_permitted_keys(publication, &to);
-            options.amqp = permitted.and_then(|it| sender.with_origin(it, &to));
+            options.amqp = permitted.map(|it| sender.with_qualified_user(it));
         }
         if options.uses_amqp() {
             shared.require_amqp()?;
@@ -289,7 +289,7 @@ impl<'a> Arrivals<'a> {
             return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
         }
         self.sender()
-            .check_reply_to(put)
+            .check_names(put)
             .map_err(|error| Obstacle::Lasting(DeadLetterReason::NotPermitted, error.message))?;
         let route = self.shared.route(target).map_err(|error| *error)?;
         if route.remote().is_none() {

@@ -1,4 +1,4 @@
-//! Checks the queue names inside a received message against the sending queue manager's rights.
+//! Checks the names inside a received message against the sending queue manager's rights.
 //! Routing keys, dead-letter records and reply-to addresses can all direct later messages.
 
 use oncue_core::amqp::{BCC, CC, Properties, Publication};
@@ -52,32 +52,47 @@ impl ChannelSender<'_> {
         })
     }
 
-    /// Appends `@SENDER` to the exchange name and the `user-id` of `sent`, so that a consumer of
-    /// `to` cannot mistake them for those of this queue manager.
-    ///
-    /// Both stay unchanged if the sender may act for its clients on `to`, as a queue move requires.
+    /// Appends `@SENDER` to the `user-id` of `sent`, so that a consumer cannot mistake it for a user
+    /// of this queue manager. A host without tokens authenticates no users, and keeps the id.
     #[cold]
-    pub(super) fn with_origin(&self, mut sent: Publication, to: &QueueName) -> Option<Publication> {
-        if self.rights.forwards.has(to) {
-            return Some(sent);
-        }
-        let qualified = |name: &str| {
-            let room = usize::from(u8::MAX) - self.from.as_str().len() - 1;
-            format!("{}@{}", &name[..name.floor_char_boundary(room)], self.from)
+    pub(super) fn with_qualified_user(&self, sent: Publication) -> Publication {
+        let properties = sent.properties();
+        let Some(user) = properties
+            .user_id
+            .filter(|_| self.rights.identity.is_some())
+        else {
+            return sent;
         };
-        if let Some(user) = sent.properties().user_id {
-            let user = qualified(&String::from_utf8_lossy(user));
-            sent = sent.with_properties(&Properties {
-                user_id: Some(user.as_bytes()),
-                ..sent.properties()
-            });
+        let user = String::from_utf8_lossy(user);
+        let room = usize::from(u8::MAX) - self.from.as_str().len() - 1;
+        let user = format!("{}@{}", &user[..user.floor_char_boundary(room)], self.from);
+        sent.with_properties(&Properties {
+            user_id: Some(user.as_bytes()),
+            ..properties
+        })
+    }
+
+    /// Fails if the message names an exchange or a reply-to queue that the sender may not use.
+    pub(super) fn check_names(&self, put: &Put) -> Result<(), ApiError> {
+        self.check_exchange(put)?;
+        self.check_reply_to(put)
+    }
+
+    /// Fails if the sender may not publish to the exchange that the message names as its origin.
+    fn check_exchange(&self, put: &Put) -> Result<(), ApiError> {
+        // Consumers may trust a message because of its exchange. The name cannot be changed
+        // instead, because some consumers publish their retries to it.
+        let exchange = put.header.amqp.as_ref().map_or("", Publication::exchange);
+        if exchange.is_empty() || self.rights.may_publish(exchange) {
+            return Ok(());
         }
-        match sent.exchange() {
-            "" => Some(sent),
-            exchange => sent
-                .with_route(&qualified(exchange), sent.routing_key())
-                .ok(),
-        }
+        let why = format!(
+            "the message comes from exchange {exchange:?}, but the token of the sending queue \
+             manager \"{sender}\" may not use that name here; give the token the right \
+             \"publish\" on that exchange [not-permitted]",
+            sender = self.from
+        );
+        Err(ApiError::new(Code::NotPermitted, why))
     }
 
     /// Returns the queue to which a dead letter from another queue manager may be redriven.
@@ -103,7 +118,7 @@ impl ChannelSender<'_> {
 
     /// Fails if the sending queue manager may not use the message's reply-to queue. This keeps a
     /// sender from directing a handler's reply to another client's private queue.
-    pub(super) fn check_reply_to(&self, put: &Put) -> Result<(), ApiError> {
+    fn check_reply_to(&self, put: &Put) -> Result<(), ApiError> {
         // Only server-named AMQP queues are private in this way. A sender may always name its own
         // queues.
         let is_refused = |address: &&QueueName| {

@@ -326,7 +326,7 @@ impl Homes<'_> {
         let (now, mut puts, mut adopted) = (self.shared.now(), Vec::new(), Adopted::default());
         for moved in cargo.messages {
             let (mut put, _) = arrivals.put_of(&moved.message)?;
-            arrivals.sender().check_reply_to(&put)?;
+            arrivals.sender().check_names(&put)?;
             put.queue = queue.clone();
             put.header.put_by = moved.put_by.filter(|name| name.len() <= MAX_TEXT);
             let first = FirstId::of(moved.message.id, &moved.message.properties);

@@ -2,6 +2,7 @@
 //! views.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 pub use oncue_api_types::{
@@ -53,6 +54,9 @@ pub trait ChannelLink: Send + Sync + 'static {
     fn spawn(&self, task: ChannelTask);
 }
 
+/// Returns whether a token may publish to the exchange with the given name.
+pub type MayPublish = dyn Fn(&str) -> bool + Send + Sync;
+
 /// The rights that a sending manager's token grants. The default, used on a host without tokens,
 /// allows everything.
 #[derive(Clone, Default)]
@@ -70,11 +74,17 @@ pub struct SenderRights {
     ///
     /// The sender is checked because a handler may reply to such a queue without any permission.
     pub reply_addresses: VisibleQueues,
+    /// The exchanges that a message may name as its origin. `None` allows every exchange.
+    pub exchanges: Option<Arc<MayPublish>>,
     /// The queue manager name to which the sender's access token is restricted, if any.
     pub manager: Option<ManagerName>,
 }
 
 impl SenderRights {
+    pub(crate) fn may_publish(&self, exchange: &str) -> bool {
+        self.exchanges.as_ref().is_none_or(|may| may(exchange))
+    }
+
     /// Returns whether the access token proves that the caller is the queue manager `sender`. If
     /// not, the name that the caller reports cannot be trusted.
     pub(crate) fn vouches_for(&self, sender: &ManagerName) -> bool {

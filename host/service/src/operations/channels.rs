@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_access::audit::Entry;
-use oncue_access::identity::Right;
+use oncue_access::identity::{ExchangeRight, Right};
 use oncue_api_types::ResetView;
 use oncue_core::definition::ChannelPatch;
+use oncue_core::exchange::ExchangeName;
 use oncue_core::names::ManagerName;
 use oncue_manager::contract::channel::{
     ChannelView, ChannelsView, PingView, ResetChoice, SenderRights, SenderView,
@@ -123,6 +124,11 @@ impl Channels<'_> {
     /// response.
     pub async fn receive(self, batch: Bytes) -> Result<Bytes> {
         let sender = Arc::clone(&self.principal.identity);
+        let publisher = Arc::clone(&sender);
+        let may_publish = move |name: &str| {
+            ExchangeName::new(name)
+                .is_ok_and(|it| publisher.may_on_exchange(ExchangeRight::Publish, &it))
+        };
         let of_clients = [Right::Put, Right::Get, Right::Browse];
         let rights = SenderRights {
             identity: self.putter(),
@@ -131,6 +137,7 @@ impl Channels<'_> {
                 of_clients.iter().all(|right| sender.may_on(*right, queue))
             }),
             queues: self.queues_with(Right::Transfer),
+            exchanges: Some(Arc::new(may_publish)),
             reply_addresses: self.reply_addresses_of_sender(),
         };
         let work = self.handle().channels().receive(rights, batch);

@@ -10,7 +10,7 @@ use oncue_core::amqp::Publication;
 use oncue_core::code::Code;
 use oncue_core::declared::Declaration;
 use oncue_core::exchange::ExchangeName;
-use oncue_core::message::{Body, Message, MessageId};
+use oncue_core::message::{Body, DeadLetterReason, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::PutAnswer;
 use oncue_manager::api::{
@@ -349,12 +349,16 @@ impl Messages<'_> {
     /// Checks that the client may resend the message `original` with the changes in `edit`.
     ///
     /// Changing the content requires the `publish` right on the exchange that the message came
-    /// from. Operators are exempt, because they need to repair messages.
+    /// from, and so does resending a message that was refused for lack of a right. Operators are
+    /// exempt, because they need to repair messages.
     fn check_exchange_of_edit(self, original: &Message, edit: &Edit) -> Result<()> {
         // The copy keeps the exchange's name, so consumers would believe that the edited content
         // was published there.
         let name = original.header.amqp.as_ref().map_or("", |it| it.exchange());
-        if name.is_empty() || !changes_content(edit) || self.identity().role.gives(Right::Operate) {
+        let was_refused = (original.dead_letter.as_ref())
+            .is_some_and(|it| it.reason == DeadLetterReason::NotPermitted);
+        let is_unverified = was_refused || changes_content(edit);
+        if name.is_empty() || !is_unverified || self.identity().role.gives(Right::Operate) {
             return Ok(());
         }
         let exchange = ExchangeName::new(name).map_err(|_| internal())?;

@@ -108,9 +108,12 @@ impl DeadLetterFilter {
     /// `not-permitted` dead letter lacked. Other dead letters were allowed when they were put.
     pub(super) fn authorizes(&self, header: &Header, record: &DeadLetter) -> bool {
         let private_reply_queue = header.reply_to.as_ref().filter(|it| it.is_server_named());
+        // The sender may have lacked the right to name this exchange.
+        let names_exchange = (header.amqp.as_ref()).is_some_and(|it| !it.exchange().is_empty());
         record.reason != DeadLetterReason::NotPermitted
             || self.is_operator
             || (self.writable.has(&record.queue)
+                && !names_exchange
                 && private_reply_queue.is_none_or(|it| self.writable.has(it)))
     }
 

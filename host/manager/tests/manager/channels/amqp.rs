@@ -1,9 +1,12 @@
 //! AMQP properties on their way through a channel, a restart, a redrive and a backup.
 
+use std::sync::Arc;
+
 use oncue_core::amqp::{FieldValue, Properties, Publication};
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::message::DeadLetterReason;
 use oncue_core::unit_of_work::Unit;
+use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::amqp::options_of;
 use oncue_manager::contract::link::decode;
 use oncue_manager::contract::port::PutOptions;
@@ -152,28 +155,46 @@ fn a_sender_cannot_store_routing_keys_of_queues_that_it_may_not_transfer_to() {
     }
 }
 
+fn published_by_bank(exchange: &str) -> PutOptions {
+    let properties = Properties {
+        user_id: Some(b"bank"),
+        ..Properties::default()
+    };
+    PutOptions {
+        amqp: Some(Publication::new(exchange, "key", &properties.encode()).unwrap()),
+        ..PutOptions::default()
+    }
+}
+
 #[test]
-fn a_senders_exchange_and_user_id_do_not_look_local() {
-    for (may_move, exchange, user) in [(false, "paid@paris", "bank@paris"), (true, "paid", "bank")]
-    {
-        let (mut paris, mut berlin) = pair();
-        berlin.rights.forwards = VisibleQueues::by(move |_| may_move);
-        let properties = Properties {
-            user_id: Some(b"bank"),
-            ..Properties::default()
-        };
-        let sent = PutOptions {
-            amqp: Some(Publication::new("paid", "key", &properties.encode()).unwrap()),
-            ..PutOptions::default()
-        };
+fn a_sender_needs_the_right_to_name_an_exchange_and_its_users_do_not_look_local() {
+    let (mut paris, mut berlin) = pair();
+    berlin.rights.identity = Some("paris".to_owned());
+    berlin.rights.exchanges = Some(Arc::new(|it: &str| it == "granted"));
+    for exchange in ["granted", "other"] {
+        let sent = published_by_bank(exchange);
         paris.rig.put_with("orders@berlin", "m", sent);
-        paris.send_to(&mut berlin);
-        let arrived = only_header(&berlin.rig, "orders").amqp.unwrap();
-        assert_eq!(
-            (arrived.exchange(), arrived.routing_key()),
-            (exchange, "key")
-        );
-        assert_eq!(arrived.properties().user_id, Some(user.as_bytes()));
+    }
+    paris.send_to(&mut berlin);
+    let arrived = only_header(&berlin.rig, "orders").amqp.unwrap();
+    assert_eq!(
+        (arrived.exchange(), arrived.routing_key()),
+        ("granted", "key")
+    );
+    assert_eq!(arrived.properties().user_id, Some(&b"bank@paris"[..]));
+    let refused = only_header(&berlin.rig, DEAD).amqp.unwrap();
+    assert_eq!(refused.exchange(), "other");
+    for is_operator in [false, true] {
+        let filter = DeadLetterFilter {
+            reason: Some("not-permitted".to_owned()),
+            is_operator,
+            ..DeadLetterFilter::default()
+        };
+        let (handle, dead) = (berlin.rig.handle.clone(), name(DEAD));
+        let done = berlin
+            .rig
+            .ask(handle.dead_letters().redrive(&dead, &filter));
+        assert_eq!(done.unwrap().done, u64::from(is_operator));
     }
 }
 
