@@ -128,6 +128,7 @@ fn forwards_a_request(host: &Host, name: &str) {
         ("oncue-expiry", "1h"),
         ("oncue-group", "g"),
         ("oncue-group-sequence", "3"),
+        ("oncue-property-oncue-schedule-time", "5"),
     ];
     let id = host.put_with(name, &headers, b"pass it on");
     let record = host.record_of(name, &id);
@@ -136,6 +137,7 @@ fn forwards_a_request(host: &Host, name: &str) {
     assert_eq!(copy["correlation-id"], id.as_str(), "{copy}");
     assert_eq!(copy["group-sequence"], 3, "{copy}");
     assert!(!copy["expires"].is_null(), "{copy}");
+    assert_eq!(copy["properties"]["oncue-schedule-time"], "5", "{copy}");
 }
 
 pub(super) fn wasi_messaging_echo() {

@@ -70,7 +70,9 @@ impl Task {
         Some(OutputRoom { queue, most })
     }
 
-    pub(super) fn forward_request(
+    /// Builds the put of a copy of `message`, whose body is `body`, to `queue`.
+    #[must_use]
+    pub fn forward_request(
         &self,
         message: &Delivered,
         body: Bytes,

@@ -27,7 +27,12 @@ use crate::sink::cut;
 const HANDLE: &str = "handle-queue-message";
 /// The names of the SQS attributes that only the host sets. A message property with one of these
 /// names is not passed to the guest, because a sender could otherwise forge the attribute.
-const READ_ONLY: [&str; 4] = [
+const READ_ONLY: [&str; 9] = [
+    "oncue-correlation-id",
+    "oncue-reply-to",
+    "oncue-group",
+    "oncue-group-sequence",
+    "oncue-priority",
     "oncue-put-by",
     "oncue-queue",
     "oncue-put-time",

@@ -70,6 +70,11 @@ impl Message {
         self.received.as_deref().filter(|_| self.data.is_none())
     }
 
+    /// Returns whether the guest has set the content type or changed the metadata.
+    pub(super) fn has_edited_header(&self) -> bool {
+        self.content_type.is_some() || self.metadata.is_some()
+    }
+
     /// Returns the number of bytes of host memory used by the body, metadata and content type that
     /// the guest has set.
     pub(super) fn kept_bytes(&self) -> u64 {

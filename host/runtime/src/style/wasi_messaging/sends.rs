@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use oncue_core::names::QueueName;
 use oncue_manager::contract::port::{MAX_WAIT, PutOptions, PutRequest};
 use oncue_manager::tasks::puts::correlation;
@@ -126,17 +127,7 @@ async fn send(
     let message = take(guest, message)?;
     Client::check(guest, client)?.map_err(SendError)?;
     let queue = queue_name(topic).map_err(SendError)?;
-    let mut options = options(&message, &queue)?;
-    if let Some(original) = message.original() {
-        let header = &original.message.header;
-        guest.session()?.inherit_expiry(original, &mut options);
-        options.persistent = header.persistent.then_some(true);
-        options.group_sequence = (header.group_sequence).filter(|_| options.group == header.group);
-    }
-    let asked = guest.in_flight.as_ref();
-    if asked.is_some_and(|it| it.message.header.reply_to.as_ref() == Some(&queue)) {
-        drop_received_correlation(&message, &mut options);
-    }
+    let options = options_of_send(guest, &message, &queue)?;
     let body = message.into_body(guest)?;
     let request = PutRequest {
         queue,
@@ -145,6 +136,38 @@ async fn send(
     };
     put(guest, request).await?.map_err(SendError)?;
     Ok(())
+}
+
+/// Returns the options for sending `message` to `queue`. Sending a received message on unchanged
+/// is a forward, which also keeps the fields that the text metadata cannot express.
+fn options_of_send(
+    guest: &Guest,
+    message: &Message,
+    queue: &QueueName,
+) -> Result<PutOptions, CallError> {
+    let asked = guest.in_flight.as_ref();
+    let is_reply = asked.is_some_and(|it| it.message.header.reply_to.as_ref() == Some(queue));
+    let mut options = options(message, queue)?;
+    if is_reply {
+        drop_received_correlation(message, &mut options);
+    }
+    let Some(original) = message.original() else {
+        return Ok(options);
+    };
+    let (header, session) = (&original.message.header, guest.session()?);
+    let forward = (session.forward_request(original, Bytes::new(), queue)).options;
+    if is_reply || message.has_edited_header() {
+        session.inherit_expiry(original, &mut options);
+        options.group_sequence = (header.group_sequence).filter(|_| options.group == header.group);
+        // Edited content must not appear to come from the original's exchange. A message without
+        // an exchange only has the route by which a retry queue returns it.
+        options.amqp = forward.amqp.filter(|_| header.amqp.is_none());
+    } else {
+        options = forward;
+    }
+    // A queue that is persistent by default keeps a copy of a non-persistent message too.
+    options.persistent = header.persistent.then_some(true);
+    Ok(options)
 }
 
 /// Removes the correlation id from a reply if `message` arrived with that id. The reply to a nested
