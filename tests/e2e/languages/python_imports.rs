@@ -175,6 +175,12 @@ files.end_build()
 check()
 assert outcome("os.makedirs('modes', exist_ok=True)") is OSError
 assert outcome("os.path.exists('/modes')") is False
+library = {"__name__": "library", "os": os, "configparser": app.configparser}
+exec("def search(): return os.path.exists(os.getcwd() + 'modes')", library)
+exec("def get_source(path): return configparser.ConfigParser().read(path)", library)
+vars(app).update(search=library["search"], get_source=library["get_source"])
+assert outcome("search()") is RuntimeError
+assert outcome("get_source(pathlib.Path(__file__).parent / 'README.md')") is RuntimeError
 assert outcome("(pathlib.Path.cwd() / 'modes').exists()") is RuntimeError
 "#;
 

@@ -115,8 +115,9 @@ def _omitted_error(path: Any, node: _Omitted) -> Exception:
     wants_source = node.is_imported
     frame: FrameType | None = sys._getframe()
     while frame is not None:
-        function = frame.f_code.co_name
-        if function == "get_source" or frame.f_globals.get("__name__") == "linecache":
+        function, module = frame.f_code.co_name, frame.f_globals.get("__name__", "")
+        is_loader = module.partition(".")[0] in ("importlib", "_frozen_importlib_external")
+        if module == "linecache" or (is_loader and function == "get_source"):
             wants_source = True
             break
         # Except in `get_source`, a loader needs the content.

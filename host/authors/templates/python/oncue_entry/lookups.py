@@ -54,7 +54,7 @@ def _is_exempt() -> bool:
 
 def _watched_getcwd() -> str:
     global _uses_working_directory
-    _uses_working_directory = _uses_working_directory or _direct_caller() is not None
+    _uses_working_directory = _uses_working_directory or not _is_exempt()
     return _getcwd()
 
 
