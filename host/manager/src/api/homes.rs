@@ -275,7 +275,7 @@ impl Homes<'_> {
     ) -> Result<HomeAnswer, ApiError> {
         let shared = self.shared;
         let unpack = |cargo| self.unpack(&Arrivals::new(shared, rights, from), &queue, cargo);
-        let mut dead_letters = ReceivedDeadLetters::default();
+        let (mut dead_letters, mut scheduled_until) = (ReceivedDeadLetters::default(), None);
         let step = match step {
             MoveStep::Part(shipped, cargo) if shipped.len() != cargo.messages.len() => {
                 return Err(malformed());
@@ -286,6 +286,7 @@ impl Homes<'_> {
                 MoveStep::Part(shipped, unit)
             }
             MoveStep::Keys(cargo) => {
+                scheduled_until = cargo.scheduled_until;
                 let consumed = cargo.has_consumers.then(|| consumed_row(&queue));
                 let mut unit = unpack(cargo)?;
                 unit.records.extend(consumed);
@@ -296,10 +297,15 @@ impl Homes<'_> {
             MoveStep::Cancel => MoveStep::Cancel,
         };
         record.other = from.clone();
-        let order = |answer| Command::Home(HomeOrder::Step(queue, record, step, answer));
-        self.try_ask(order)
-            .await
-            .inspect(|_| dead_letters.report(shared))
+        let order = |answer| Command::Home(HomeOrder::Step(queue.clone(), record, step, answer));
+        let answer = self.try_ask(order).await?;
+        dead_letters.report(shared);
+        // The source repeats the step if this fails.
+        if let (HomeAnswer::Done, Some(last)) = (&answer, scheduled_until) {
+            let order = |answer| Command::Home(HomeOrder::AdoptSchedule(queue, last, answer));
+            self.try_ask(order).await?;
+        }
+        Ok(answer)
     }
 
     /// Returns whether this queue manager and the manager `by` both believe that they store

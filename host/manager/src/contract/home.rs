@@ -93,6 +93,10 @@ pub struct Cargo {
     /// This is set only in the step that transfers idempotency keys ([`MoveStep::Keys`]).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_consumers: bool,
+    /// The wall-clock time up to which the source has made the runs of the queue's schedule. This
+    /// too is set only in [`MoveStep::Keys`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduled_until: Option<Timestamp>,
 }
 
 /// Identifies a message of a queue that is being moved, by its original id and put time. The id
@@ -166,6 +170,10 @@ pub enum HomeOrder {
     /// Asks which running tasks or leased messages are delaying a queue's move to another manager.
     /// The reply is a description of them, or `None` if there are none.
     Users(QueueName, Told<Option<String>>),
+    /// Asks up to which time the runs of the queue's schedule are complete.
+    ScheduledUntil(QueueName, Told<Option<Timestamp>>),
+    /// Continues the schedule of an arriving queue after the given time.
+    AdoptSchedule(QueueName, Timestamp, Told<()>),
     /// Updates the state of an outgoing queue move. The fields are:
     ///
     /// - The queue's name.

@@ -27,6 +27,7 @@ use super::unserved::{may_pass, unserved_warning};
 use crate::queues::ManagerState;
 
 mod message;
+mod moved;
 mod puts;
 mod restored;
 pub(super) mod runs;

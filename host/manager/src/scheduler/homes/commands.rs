@@ -30,6 +30,12 @@ impl Manager {
                 let wait = homes.wait_before_step(cx, targets, &self.schedules, &queue);
                 answering(wait.map(at_once), answer)
             }
+            HomeOrder::ScheduledUntil(queue, answer) => {
+                answering(Ok(at_once(self.schedules.done_until(&queue))), answer)
+            }
+            HomeOrder::AdoptSchedule(queue, last, answer) => {
+                answering(Ok(self.adopt_schedule(queue, last)), answer)
+            }
             HomeOrder::Advance(queue, before, part, phase, answer) => {
                 answering(self.advance_move(&queue, before, part, phase, now), answer)
             }

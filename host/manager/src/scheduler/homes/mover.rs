@@ -159,8 +159,9 @@ impl Mover {
             (MovePhase::Opening, _) => MoveStep::Open,
             (MovePhase::Cancelling, _) => MoveStep::Cancel,
             (MovePhase::Switching, Some(after)) if self.depth() == 0 => {
-                let cargo;
+                let mut cargo;
                 (cargo, last_key) = self.keys(after)?;
+                cargo.scheduled_until = self.ask(HomeOrder::ScheduledUntil).await?;
                 MoveStep::Keys(cargo)
             }
             _ => self.part()?,
@@ -273,9 +274,9 @@ impl Mover {
         let carried = keys.into_iter();
         let carried = carried.map(|used| (CarriedKey::new(used.key, now), used.id));
         let cargo = Cargo {
-            messages: Vec::new(),
             keys: carried.collect(),
             has_consumers: self.has_consumers,
+            ..Cargo::default()
         };
         Ok((cargo, last))
     }

@@ -53,6 +53,8 @@ fn a_reply_queue_with_a_home_keeps_the_name_that_grants_know() {
 #[test]
 fn only_the_home_puts_on_schedule() {
     let mut net = Net::new();
+    // If B's clock stayed a day ahead, B would make up for the runs that A has not reached.
+    net.at[A].advance(86_400_000);
     net.define("q", &[("schedule", "* * * * *")]);
     net.run(65);
     net.crash(B);

@@ -186,6 +186,18 @@ fn a_queue_does_not_move_away_from_an_overdue_scheduled_run() {
 }
 
 #[test]
+fn a_new_home_whose_clock_is_ahead_makes_the_run_that_the_old_home_had_not_reached() {
+    let mut net = Net::new();
+    net.define("q", &[("schedule", "0 * * * *")]);
+    net.at[B].advance(3_600_000);
+    net.run(2);
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    net.run(20);
+    assert_eq!(net.at[B].bodies("q").len(), 1);
+}
+
+#[test]
 fn a_queue_moves_to_a_home_with_safer_or_harmless_differences() {
     let mut net = served_by_depth();
     net.at[A].define("q", &[("target.rate", "2/s"), ("default-expiry", "1h")]);
