@@ -3,7 +3,7 @@
 //! Permissions and limits are checked later, in [`super::puts`].
 
 use bytes::Bytes;
-use oncue_core::amqp::{OWN_EXPIRY, OWN_PRIORITY};
+use oncue_core::amqp::{OWN_EXPIRY, OWN_PRIORITY, Publication};
 use oncue_core::definition::QueueAttributes;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -117,6 +117,21 @@ impl Task {
             body,
             options,
         }
+    }
+
+    /// Returns the route that an edited copy of `message` needs to come back from `queue`, if that
+    /// is a retry queue. Elsewhere, edited content must not appear to come from an exchange.
+    #[must_use]
+    pub fn retry_route(&self, message: &Delivered, queue: &QueueName) -> Option<Publication> {
+        let Some(original) = &message.message.header.amqp else {
+            return self.shared.return_route(&message.queue, queue);
+        };
+        let uses_keys = self.shared.look_up(queue, |state| {
+            (state.declaration()).is_some_and(|it| it.exchange_for_own_keys().is_some())
+        });
+        // A worker does not know the queue, and must not lose the route.
+        let route = Publication::routed(original.exchange(), original.routing_key());
+        route.ok().filter(|_| uses_keys.unwrap_or(true))
     }
 
     /// Sets the expiry in `options`, so that a copy of `message` cannot outlive the original.

@@ -151,19 +151,17 @@ fn options_of_send(
     if is_reply {
         drop_received_correlation(message, &mut options);
     }
+    let session = guest.session()?;
+    options.amqp = (message.delivered()).and_then(|it| session.retry_route(it, queue));
     let Some(original) = message.original() else {
         return Ok(options);
     };
-    let (header, session) = (&original.message.header, guest.session()?);
-    let forward = (session.forward_request(original, Bytes::new(), queue)).options;
+    let header = &original.message.header;
     if is_reply || message.has_edited_header() {
         session.inherit_expiry(original, &mut options);
         options.group_sequence = (header.group_sequence).filter(|_| options.group == header.group);
-        // Edited content must not appear to come from the original's exchange. A message without
-        // an exchange only has the route by which a retry queue returns it.
-        options.amqp = forward.amqp.filter(|_| header.amqp.is_none());
     } else {
-        options = forward;
+        options = (session.forward_request(original, Bytes::new(), queue)).options;
     }
     // A queue that is persistent by default keeps a copy of a non-persistent message too.
     options.persistent = header.persistent.then_some(true);
