@@ -23,6 +23,9 @@ pub(super) struct OrderGuard {
     overtaken: BTreeMap<MessageGroup, Sequence>,
     /// The first dead letter of each group that this redrive does not return to the group's queue.
     left_behind: BTreeMap<MessageGroup, Sequence>,
+    /// The first skipped dead letter of each group whose sender lacked permission. It holds back
+    /// only the group's other `not-permitted` dead letters.
+    forbidden: BTreeMap<MessageGroup, Sequence>,
 }
 
 impl OrderGuard {
@@ -42,17 +45,24 @@ impl OrderGuard {
 
     /// Returns whether an earlier dead letter of the message's group stays behind.
     pub(super) fn holds_back(&self, message: &Message, record: &DeadLetter) -> bool {
-        let first = group_of(message, record).and_then(|group| self.left_behind.get(&group));
-        first.is_some_and(|first| *first < message.header.id.sequence)
+        let Some(group) = group_of(message, record) else {
+            return false;
+        };
+        let is_earlier = |first: &Sequence| *first < message.header.id.sequence;
+        self.left_behind.get(&group).is_some_and(is_earlier)
+            || (!has_place_in_group(message, record)
+                && self.forbidden.get(&group).is_some_and(is_earlier))
     }
 
     /// Records that a dead letter was skipped, so that it holds back the rest of its group.
     pub(super) fn leave_behind(&mut self, message: &Message, record: &DeadLetter) {
-        if has_place_in_group(message, record)
-            && let Some(group) = group_of(message, record)
-        {
+        let skipped = match has_place_in_group(message, record) {
+            true => &mut self.left_behind,
+            false => &mut self.forbidden,
+        };
+        if let Some(group) = group_of(message, record) {
             let sequence = message.header.id.sequence;
-            let first = self.left_behind.entry(group).or_insert(sequence);
+            let first = skipped.entry(group).or_insert(sequence);
             *first = sequence.min(*first);
         }
     }
@@ -73,6 +83,7 @@ impl DeadLetters<'_> {
             unproven,
             overtaken,
             left_behind,
+            forbidden: BTreeMap::new(),
         })
     }
 }

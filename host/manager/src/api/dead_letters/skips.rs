@@ -114,7 +114,8 @@ impl SkipReason {
             Self::NotPermitted => {
                 "the message was dead-lettered because its sender lacked permission for the \
                  destination. To deliver it on your own authority, redrive it by id or with \
-                 --reason not-permitted, as an operator or with the right \"put\" on that queue"
+                 --reason not-permitted, as an operator or with the right \"put\" on that queue. \
+                 A message from an exchange needs an operator"
             }
             Self::RepeatsTransaction => {
                 "a redrive could repeat a database transaction. Follow the steps in the dead \

@@ -172,9 +172,15 @@ fn a_sender_needs_the_right_to_name_an_exchange_and_its_users_do_not_look_local(
     berlin.rights.identity = Some("paris".to_owned());
     berlin.rights.exchanges = Some(Arc::new(|it: &str| it == "granted"));
     for exchange in ["granted", "other"] {
-        let sent = published_by_bank(exchange);
+        let mut sent = published_by_bank(exchange);
+        sent.group = Some("g".to_owned());
         paris.rig.put_with("orders@berlin", "m", sent);
     }
+    let later = PutOptions {
+        group: Some("g".to_owned()),
+        ..PutOptions::default()
+    };
+    paris.rig.put_with("orders@berlin", "later", later);
     paris.send_to(&mut berlin);
     let arrived = only_header(&berlin.rig, "orders").amqp.unwrap();
     assert_eq!(
@@ -182,8 +188,7 @@ fn a_sender_needs_the_right_to_name_an_exchange_and_its_users_do_not_look_local(
         ("granted", "key")
     );
     assert_eq!(arrived.properties().user_id, Some(&b"bank@paris"[..]));
-    let refused = only_header(&berlin.rig, DEAD).amqp.unwrap();
-    assert_eq!(refused.exchange(), "other");
+    assert_eq!(berlin.rig.depth(DEAD), 2);
     for is_operator in [false, true] {
         let filter = DeadLetterFilter {
             reason: Some("not-permitted".to_owned()),
@@ -194,7 +199,8 @@ fn a_sender_needs_the_right_to_name_an_exchange_and_its_users_do_not_look_local(
         let done = berlin
             .rig
             .ask(handle.dead_letters().redrive(&dead, &filter));
-        assert_eq!(done.unwrap().done, u64::from(is_operator));
+        // The later message of the group must not overtake the refused one.
+        assert_eq!(done.unwrap().done, 2 * u64::from(is_operator));
     }
 }
 
