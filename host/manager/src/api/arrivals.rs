@@ -288,8 +288,16 @@ impl<'a> Arrivals<'a> {
             );
             return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
         }
-        self.sender()
-            .check_names(put)
+        // A message that returns from a cancelled move got its exchange name here.
+        let is_returning =
+            is_stray && self.shared.homes.shipped_to.read().get(target) == Some(self.from);
+        let sender = self.sender();
+        let exchange = match is_returning {
+            true => Ok(()),
+            false => sender.check_exchange(put),
+        };
+        exchange
+            .and_then(|()| sender.check_reply_to(put))
             .map_err(|error| Obstacle::Lasting(DeadLetterReason::NotPermitted, error.message))?;
         let route = self.shared.route(target).map_err(|error| *error)?;
         if route.remote().is_none() {
@@ -302,10 +310,7 @@ impl<'a> Arrivals<'a> {
             (put.queue, put.due, put.key) = (QueueName::dead_letter(), None, None);
             return Ok(());
         }
-        if is_stray
-            && !is_relayed
-            && self.shared.homes.shipped_to.read().get(target) == Some(self.from)
-        {
+        if is_returning && !is_relayed {
             // No limit applies, because the message returns from a cancelled move.
             *self.added.entry(target.clone()).or_default() += 1;
             put.key = None;

@@ -72,14 +72,8 @@ impl ChannelSender<'_> {
         })
     }
 
-    /// Fails if the message names an exchange or a reply-to queue that the sender may not use.
-    pub(super) fn check_names(&self, put: &Put) -> Result<(), ApiError> {
-        self.check_exchange(put)?;
-        self.check_reply_to(put)
-    }
-
     /// Fails if the sender may not publish to the exchange that the message names as its origin.
-    fn check_exchange(&self, put: &Put) -> Result<(), ApiError> {
+    pub(super) fn check_exchange(&self, put: &Put) -> Result<(), ApiError> {
         // Consumers may trust a message because of its exchange. The name cannot be changed
         // instead, because some consumers publish their retries to it.
         let exchange = put.header.amqp.as_ref().map_or("", Publication::exchange);
@@ -89,7 +83,7 @@ impl ChannelSender<'_> {
         let why = format!(
             "the message comes from exchange {exchange:?}, but the token of the sending queue \
              manager \"{sender}\" may not use that name here; give the token the right \
-             \"publish\" on that exchange [not-permitted]",
+             \"publish\" on that exchange",
             sender = self.from
         );
         Err(ApiError::new(Code::NotPermitted, why))
@@ -118,7 +112,7 @@ impl ChannelSender<'_> {
 
     /// Fails if the sending queue manager may not use the message's reply-to queue. This keeps a
     /// sender from directing a handler's reply to another client's private queue.
-    fn check_reply_to(&self, put: &Put) -> Result<(), ApiError> {
+    pub(super) fn check_reply_to(&self, put: &Put) -> Result<(), ApiError> {
         // Only server-named AMQP queues are private in this way. A sender may always name its own
         // queues.
         let is_refused = |address: &&QueueName| {

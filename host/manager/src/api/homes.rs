@@ -332,7 +332,8 @@ impl Homes<'_> {
         let (now, mut puts, mut adopted) = (self.shared.now(), Vec::new(), Adopted::default());
         for moved in cargo.messages {
             let (mut put, _) = arrivals.put_of(&moved.message)?;
-            arrivals.sender().check_names(&put)?;
+            // The sender was the queue's home, so its record of each message's origin is trusted.
+            arrivals.sender().check_reply_to(&put)?;
             put.queue = queue.clone();
             put.header.put_by = moved.put_by.filter(|name| name.len() <= MAX_TEXT);
             let first = FirstId::of(moved.message.id, &moved.message.properties);
