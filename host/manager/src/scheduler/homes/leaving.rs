@@ -12,6 +12,7 @@ use oncue_core::unit_of_work::OwnerId;
 
 use super::MAX_MOVES;
 use super::safeguards::{check_no_overdue_run, plugin_with_state, precautions_of, refused};
+use super::settings::MoveSettings;
 use super::strays::removal;
 use crate::contract::error::ApiError;
 use crate::contract::home::{Agreement, MoveOrder, Shipped};
@@ -86,6 +87,7 @@ impl Manager {
                 };
                 row.shipped_to = Some(order.to.clone());
                 row.safeguards = safeguards;
+                row.settings = Some(MoveSettings::of(&self.cx.catalog, &self.targets, entry));
                 row.current = Some(Move {
                     id: self.random.u64(..),
                     other: order.to,

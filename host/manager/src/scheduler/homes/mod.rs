@@ -25,6 +25,7 @@ mod leaving;
 pub(crate) mod mover;
 mod restored;
 mod safeguards;
+mod settings;
 pub(super) mod strays;
 
 const ROW_PREFIX: &str = oncue_store::doubt_rows::MOVE_PREFIX;
@@ -51,6 +52,9 @@ struct MoveRow {
     /// A snapshot of the queue's pauses and limits, taken when it last began moving to another
     /// manager. Used to detect changes that an operator makes during the move.
     safeguards: Safeguards,
+    /// The settings with which the current outgoing move began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    settings: Option<settings::MoveSettings>,
     /// Whether the queue is suspended until the other managers confirm that this manager still owns
     /// it.
     ///

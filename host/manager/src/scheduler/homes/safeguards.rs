@@ -63,6 +63,12 @@ impl HomeTable {
         schedules: &Schedules,
         queue: &QueueName,
     ) -> Result<Option<String>, ApiError> {
+        // A pause that was lifted here may have been lifted at the destination too, so a later
+        // pause must count as new.
+        if let Some((row, entry)) = self.rows.get_mut(queue).zip(cx.catalog.queues.get(queue)) {
+            let present = safeguards_of(&cx.catalog, targets, entry);
+            row.safeguards.retain(|it| present.contains(it));
+        }
         if let Some(users) = users_of(cx, queue) {
             return Ok(Some(users));
         }
@@ -78,6 +84,16 @@ impl HomeTable {
                  would not carry that change over. To continue the move, first {action} at \
                  \"{destination}\" too. Then undo the change at the source",
                 action = brake.instruction(),
+                destination = record.other
+            );
+            return Err(refused(queue, why));
+        }
+        let settings = row.settings.as_ref();
+        if let Some(what) = settings.and_then(|it| it.first_change(&cx.catalog, targets, entry)) {
+            let why = format!(
+                "{what} changed at the source after the move began, and the move would not carry \
+                 that change over. To continue the move, first make the change at \
+                 \"{destination}\" too. Then undo it at the source",
                 destination = record.other
             );
             return Err(refused(queue, why));
@@ -113,7 +129,7 @@ impl HomeTable {
 /// Returns the queue's attributes, with the limits that currently apply to its target (the external
 /// service that its handler calls). Queues that call the same service share its limits, so the
 /// values may come from another queue.
-fn effective_attributes(targets: &Targets, entry: &QueueEntry) -> QueueAttributes {
+pub(super) fn effective_attributes(targets: &Targets, entry: &QueueEntry) -> QueueAttributes {
     let mut attributes = QueueAttributes::clone(&entry.attributes);
     if let Some(target) = targets.of_queue(&entry.name) {
         attributes.target = TargetAttributes {
@@ -124,7 +140,10 @@ fn effective_attributes(targets: &Targets, entry: &QueueEntry) -> QueueAttribute
     attributes
 }
 
-fn process_of<'a>(catalog: &'a Catalog, entry: &QueueEntry) -> Option<&'a ProcessAttributes> {
+pub(super) fn process_of<'a>(
+    catalog: &'a Catalog,
+    entry: &QueueEntry,
+) -> Option<&'a ProcessAttributes> {
     let process = catalog.processes.get(entry.attributes.process.as_ref()?)?;
     Some(&process.attributes)
 }
@@ -199,7 +218,7 @@ pub(super) fn plugin_with_state<'a>(
 /// Returns the digest of the plugin version that handles the queue, if a newer version is installed
 /// but not fully active. This happens after a rollback, during a rollout, or if the newer version
 /// was rejected.
-fn held_version(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
+pub(super) fn held_version(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
     let serving = catalog.handler_of(entry)?;
     let plugin = catalog.plugins.get(&serving.plugin)?;
     let is_held = !matches!(plugin.state, PluginState::Ready(_))

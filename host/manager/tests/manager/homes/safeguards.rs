@@ -234,6 +234,41 @@ fn a_pause_during_a_move_halts_it_across_a_restart() {
 }
 
 #[test]
+fn a_limit_that_is_set_during_a_move_halts_it_across_a_restart() {
+    let mut net = Net::new();
+    net.at[A].define("q", &[("backout-threshold", "3")]);
+    net.at[B].define("q", &[("backout-threshold", "3")]);
+    let bodies = net.fill(2);
+    net.order(A, to(B)).unwrap();
+    net.at[A].define("q", &[("backout-threshold", "9")]);
+    net.crash(A);
+    net.run(10);
+    assert_eq!(net.phase(A), Some(MovePhase::Copying));
+    net.at[A].define("q", &[("backout-threshold", "3")]);
+    net.finish();
+    assert_eq!(net.at[B].bodies("q"), bodies);
+}
+
+#[test]
+fn a_pause_that_was_lifted_and_repeated_during_a_move_halts_it() {
+    let mut net = Net::new();
+    net.fill(2);
+    for site in [A, B] {
+        pause(&mut net.at[site], true);
+    }
+    net.order(A, to(B)).unwrap();
+    net.cut = Some((A, B));
+    for site in [A, B] {
+        pause(&mut net.at[site], false);
+    }
+    net.run(5);
+    pause(&mut net.at[A], true);
+    net.cut = None;
+    net.run(20);
+    assert_eq!(net.phase(A), Some(MovePhase::Copying));
+}
+
+#[test]
 fn a_new_home_of_an_older_release_gets_a_queue_unless_it_is_paused() {
     for is_paused in [false, true] {
         let mut net = Net::new();

@@ -1,0 +1,64 @@
+//! Detects a setting that changes at the source while a queue is moving. The destination was
+//! checked only against the settings from before the move, so the change would be lost.
+
+use oncue_core::home::{AttributeValues, attribute_values, process_values};
+use oncue_core::queue_table::QueueEntry;
+use serde::{Deserialize, Serialize};
+
+use super::safeguards::{effective_attributes, held_version, process_of};
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::targets::Targets;
+
+/// The attributes that may change during a move, besides the alarm thresholds. The pauses among
+/// them are checked as safeguards.
+const UNCOMPARED: [&str; 6] = [
+    "description",
+    "get",
+    "home",
+    "max-depth",
+    "put",
+    "trigger-control",
+];
+
+/// The settings of a queue and its handler at the start of a move.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct MoveSettings {
+    /// The digest of the plugin version that served the queue.
+    version: Option<String>,
+    queue: AttributeValues,
+    process: AttributeValues,
+}
+
+impl MoveSettings {
+    pub(super) fn of(catalog: &Catalog, targets: &Targets, entry: &QueueEntry) -> Self {
+        let mut queue = attribute_values(&effective_attributes(targets, entry));
+        queue.retain(|name, _| !UNCOMPARED.contains(&name.as_str()) && !name.starts_with("alarm-"));
+        let process = process_of(catalog, entry).map(process_values);
+        Self {
+            version: catalog.handler_of(entry).map(|it| it.digest.clone()),
+            queue,
+            process: process.unwrap_or_default(),
+        }
+    }
+
+    /// Returns the name of a setting that has changed since these were recorded, if any.
+    pub(super) fn first_change(
+        &self,
+        catalog: &Catalog,
+        targets: &Targets,
+        entry: &QueueEntry,
+    ) -> Option<String> {
+        let held = held_version(catalog, entry);
+        if self.version.is_some() && held.is_some() && held != self.version {
+            return Some("the plugin's version".to_owned());
+        }
+        let now = Self::of(catalog, targets, entry);
+        let changed = |old: &AttributeValues, new: &AttributeValues| {
+            let mut values = old.iter();
+            let found = values.find(|(name, value)| new.get(*name).is_some_and(|it| it != *value));
+            found.map(|(name, _)| format!("the attribute \"{name}\""))
+        };
+        changed(&self.queue, &now.queue).or_else(|| changed(&self.process, &now.process))
+    }
+}
