@@ -388,6 +388,8 @@ fn go_loses_no_error(kit: &Kit) {
     kit.fails("invalid-keys", "abc", "has several keys");
     kit.fails("embedded-time", "abc", "its JSON form lacks Name");
     kit.fails("nested-time", "abc", "its JSON form lacks Name");
+    kit.fails("pointer-marshaler", "abc", "has a pointer receiver");
+    kit.fails("pointer-marshaler-in-map", "abc", "has a pointer receiver");
     let text = r#"{"Empty":{}}"#;
     let puts = json!([{"queue": "kit.out", "text": text, "content-type": "application/json"}]);
     assert_eq!(kit.wrong("omitted-error", "abc", puts), json!([]));

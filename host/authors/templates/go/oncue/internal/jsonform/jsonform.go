@@ -15,8 +15,8 @@ import (
 )
 
 // Marshal is [json.Marshal], but it refuses a value that is or contains a struct whose whole
-// contents would be left out, a struct that loses fields through embedding or a repeated name, or
-// a map in which two keys have the same JSON text.
+// contents would be left out, a struct that loses fields through embedding or a repeated name, a
+// map in which two keys have the same JSON text, or a value whose marshal method would be skipped.
 func Marshal(value any) ([]byte, error) {
 	text, err := json.Marshal(value)
 	if err == nil && value != nil &&
@@ -28,8 +28,8 @@ func Marshal(value any) ([]byte, error) {
 	return text, err
 }
 
-// lossyTypes and nameErrors hold the results of isLossyType and checkNames for each type.
-var lossyTypes, nameErrors sync.Map
+// These hold the results of isLossyType, checkNames and checkReceiver for each type.
+var lossyTypes, nameErrors, receiverErrors sync.Map
 
 // cached returns compute(kind), and stores the result for later calls.
 func cached[T any](cache *sync.Map, kind reflect.Type, compute func(reflect.Type) T) T {
@@ -53,10 +53,13 @@ func suggestsLoss(text []byte) bool {
 func isLossyType(kind reflect.Type) bool { return mayLose(kind) }
 
 // mayLose reports whether a value of a type can contain a struct with an embedded field or a
-// repeated JSON name, or a map with custom keys.
+// repeated JSON name, a map with custom keys, or a value whose marshal method needs a pointer.
 func mayLose(kind reflect.Type, outer ...reflect.Type) bool {
 	if slices.Contains(outer, kind) {
 		// Searching the value is cheaper than searching types that refer to each other.
+		return true
+	}
+	if cached(&receiverErrors, kind, checkReceiver) != nil {
 		return true
 	}
 	switch kind.Kind() {
@@ -75,6 +78,27 @@ func mayLose(kind reflect.Type, outer ...reflect.Type) bool {
 		return cached(&nameErrors, kind, checkNames) != nil
 	}
 	return kind.Kind() == reflect.Interface
+}
+
+// checkReceiver refuses a type whose preferred marshal method has a pointer receiver.
+func checkReceiver(kind reflect.Type) error {
+	wanted := reflect.TypeFor[json.Marshaler]()
+	if !reflect.PointerTo(kind).Implements(wanted) {
+		wanted = reflect.TypeFor[encoding.TextMarshaler]()
+	}
+	if kind.Implements(wanted) || !reflect.PointerTo(kind).Implements(wanted) {
+		return nil
+	}
+	return fmt.Errorf("a %v would be encoded without its %s method, which has a pointer receiver; "+
+		"pass a pointer, and store pointers in maps and interfaces", kind, wanted.Method(0).Name)
+}
+
+// checkAddressable applies checkReceiver to a value whose address the encoder cannot take.
+func checkAddressable(value reflect.Value) error {
+	if !value.IsValid() || value.CanAddr() {
+		return nil
+	}
+	return cached(&receiverErrors, value.Type(), checkReceiver)
 }
 
 // isCustomKey reports whether a key type is anything but a string or an integer without methods.
@@ -241,8 +265,8 @@ type pointer struct {
 
 // findLost returns an error for a struct or map in value that loses data in JSON, or nil.
 func (seen visited) findLost(value reflect.Value) error {
-	if !value.IsValid() {
-		return nil
+	if err := checkAddressable(value); err != nil || !value.IsValid() {
+		return err
 	}
 	if isMarshaler(value) {
 		return seen.checkMarshaler(value)
@@ -262,7 +286,8 @@ func (seen visited) findLost(value reflect.Value) error {
 			}
 		}
 		// The kinds up to Complex128 are booleans and numbers.
-		if value.Type().Elem().Kind() <= reflect.Complex128 {
+		if held := value.Type().Elem(); held.Kind() <= reflect.Complex128 &&
+			cached(&receiverErrors, held, checkReceiver) == nil {
 			return nil
 		}
 		for _, element := range value.Seq2() {
@@ -294,8 +319,14 @@ func (seen visited) findLost(value reflect.Value) error {
 	return nil
 }
 
-// checkZero applies checkNames to a struct that has its zero value, and to the structs in it.
+// checkZero applies checkAddressable and checkNames to a zero value, and to the values in it.
 func checkZero(value reflect.Value) error {
+	if err := checkAddressable(value); err != nil {
+		return err
+	}
+	if value.Kind() == reflect.Array && value.Len() > 0 && !isMarshaler(value) {
+		return checkZero(value.Index(0))
+	}
 	if value.Kind() != reflect.Struct || isMarshaler(value) ||
 		!cached(&lossyTypes, value.Type(), isLossyType) {
 		return nil
