@@ -156,11 +156,13 @@ def check():
     for source in [
         "os.path.exists('README.md')", "os.access('README.md', os.R_OK)", "glob.glob('*.md')",
         "glob.glob('modes/*')", "pathlib.Path('README.md').is_file()",
-        "configparser.ConfigParser().read('README.md')",
+        "configparser.ConfigParser().read('README.md')", "list(pkgutil.iter_modules(['modes']))",
+        "importlib.machinery.PathFinder.find_spec('live', ['./modes'])",
     ]:
         assert outcome(source) is RuntimeError, source
     for source in ["os.path.exists('absent')", "os.access('modes', os.W_OK)"]:
         assert outcome(source) is False, source
+    assert outcome("importlib.machinery.PathFinder.find_spec('live', ['', '.', 'absent'])") is None
     assert issubclass(outcome("open('modes/new', 'w')"), OSError)
 # WASI refuses to follow a link out of the project with this error.
 def stat(path): raise OSError(errno.EPERM, "")
@@ -188,7 +190,7 @@ assert outcome("(pathlib.Path.cwd() / 'modes').exists()") is RuntimeError
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_lookup_that_would_miss_a_project_file_is_reported() {
     require(&["python3"]);
-    let lines = "import configparser, glob, pathlib";
+    let lines = "import configparser, glob, importlib.machinery, pathlib, pkgutil";
     assert_eq!(import_then(lines, LOOKUPS), Ok(()));
 }
 

@@ -6,7 +6,7 @@ import os
 import posix
 import sys
 from types import FrameType
-from typing import Any
+from typing import Any, NoReturn
 
 from . import files, imports
 
@@ -79,9 +79,9 @@ def _is_outside(path: str) -> bool:
     return not f"{os.path.normpath(path)}/".startswith(imports.PROJECT)
 
 
-def _relative_error(path: str) -> RuntimeError:
+def _relative_error(path: str, action: str = "look up") -> RuntimeError:
     return RuntimeError(
-        f'cannot look up "{path}": a handler does not run in the project\'s folder, so this path '
+        f'cannot {action} "{path}": a handler does not run in the project\'s folder, so this path '
         "misses the project's files; build the path from Path(__file__).parent"
     )
 
@@ -113,12 +113,24 @@ def _check_miss(target: Any, number: int | None, is_real: bool) -> None:
             )
 
 
+def _check_module_folder(path: str) -> NoReturn:
+    """Refuses an entry of a module search path that misses one of the project's folders."""
+    is_real = files._is_building
+    if files._absolute(path) != "/" and not files._is_temporary(path):
+        intended = _intended(path)
+        if intended and not _exists(path, is_real) and _exists(intended, is_real):
+            raise _relative_error(path, "search for modules in")
+    # This passes the entry on to the next of `sys.path_hooks`.
+    raise ImportError(path)
+
+
 def warn_of_link(path: str) -> None:
     """Adds a build warning, because `os.scandir` and `os.walk` skip the link without a lookup."""
     warnings.add(f"warning: {path.removeprefix(imports.PROJECT)}: {LINK_PROBLEM}\n")
 
 
 def install() -> None:
-    """Starts checking the lookups that go through `files`."""
+    """Starts checking the lookups that go through `files`, and the module search paths."""
+    sys.path_hooks.insert(0, _check_module_folder)
     files.check_listing, files.check_miss = _check_listing, _check_miss
     vars(os)["getcwd"] = _watched_getcwd
