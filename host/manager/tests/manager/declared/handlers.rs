@@ -394,3 +394,23 @@ fn a_backout_avoids_a_quorum_queue_while_the_store_is_full() {
     });
     assert_eq!(rig.bodies("oncue.dead-letter"), ["a"]);
 }
+
+#[test]
+fn an_edited_copy_keeps_its_route_only_on_the_way_to_a_retry_queue() {
+    let mut rig = Rig::new();
+    rig.define("plain", &[]);
+    declare(&mut rig, "retry", &[TO_DEFAULT]);
+    rig.trigger_plugin("p", &[], &[("in", &[])]);
+    let route = oncue_core::amqp::Publication::routed("orders", "pay.eu").ok();
+    let options = PutOptions {
+        amqp: route.clone(),
+        ..PutOptions::default()
+    };
+    rig.put_with("in", "x", options);
+    let task = rig.task_of("in");
+    let Got::Message(input) = rig.get(&task) else {
+        panic!("a message is there");
+    };
+    assert_eq!(task.retry_route(&input, &name("retry")), route);
+    assert_eq!(task.retry_route(&input, &name("plain")), None);
+}
