@@ -355,8 +355,12 @@ impl Messages<'_> {
         // The copy keeps the exchange's name, so consumers would believe that the edited content
         // was published there.
         let name = original.header.amqp.as_ref().map_or("", |it| it.exchange());
-        let was_refused = (original.dead_letter.as_ref())
-            .is_some_and(|it| it.reason == DeadLetterReason::NotPermitted);
+        // A record keeps only the first and the latest failure, so a later one can hide a refusal.
+        let put_by = original.header.put_by.as_deref().unwrap_or_default();
+        let was_refused = original.dead_letter.as_ref().is_some_and(|it| {
+            it.reason == DeadLetterReason::NotPermitted
+                || (it.first.is_some() && put_by.starts_with("channel/"))
+        });
         let is_unverified = was_refused || changes_content(edit);
         if name.is_empty() || !is_unverified || self.identity().role.gives(Right::Operate) {
             return Ok(());
