@@ -65,7 +65,10 @@ impl Manager {
             None if home == order.to => return Ok(at_once(None)),
             _ if home != own => return Err(elsewhere(queue, &home)),
             Some(it) if it.other == order.to && it.phase != MovePhase::Cancelling => {
-                return Ok(at_once(None));
+                match row.settings.as_mut().filter(|it| !it.leaves_state) {
+                    Some(settings) if order.leave_state => settings.leaves_state = true,
+                    _ => return Ok(at_once(None)),
+                }
             }
             Some(it) if order.to == own && it.phase != MovePhase::Opening => {
                 it.phase = MovePhase::Cancelling;
@@ -87,7 +90,9 @@ impl Manager {
                 };
                 row.shipped_to = Some(order.to.clone());
                 row.safeguards = safeguards;
-                row.settings = Some(MoveSettings::of(&self.cx.catalog, &self.targets, entry));
+                let mut settings = MoveSettings::of(&self.cx.catalog, &self.targets, entry);
+                settings.leaves_state = order.leave_state;
+                row.settings = Some(settings);
                 row.current = Some(Move {
                     id: self.random.u64(..),
                     other: order.to,

@@ -98,6 +98,15 @@ impl HomeTable {
             );
             return Err(refused(queue, why));
         }
+        if settings.is_some_and(|it| !it.leaves_state)
+            && let Some(plugin) = plugin_with_state(&cx.catalog, entry)?
+        {
+            let why = format!(
+                "plugin \"{plugin}\" wrote key-value state after the move began, and a move does \
+                 not copy state. To continue without it, repeat the command with --leave-state"
+            );
+            return Err(refused(queue, why));
+        }
         check_no_blocked_group(&cx.shared, queue)?;
         check_no_restored_message(&cx.catalog, entry)?;
         // The destination suspends its schedule before the switchover begins, so it makes up for a

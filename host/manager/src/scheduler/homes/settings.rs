@@ -28,6 +28,8 @@ pub(super) struct MoveSettings {
     version: Option<String>,
     queue: AttributeValues,
     process: AttributeValues,
+    /// Whether the operator has confirmed that the plugin's state stays behind.
+    pub(super) leaves_state: bool,
 }
 
 impl MoveSettings {
@@ -39,6 +41,7 @@ impl MoveSettings {
             version: catalog.handler_of(entry).map(|it| it.digest.clone()),
             queue,
             process: process.unwrap_or_default(),
+            leaves_state: false,
         }
     }
 

@@ -338,6 +338,31 @@ fn state_at_the_new_home_is_used_only_by_agreement() {
 }
 
 #[test]
+fn state_that_is_first_written_during_a_move_halts_it_until_confirmed() {
+    let mut net = served();
+    net.order(A, to(B)).unwrap();
+    let writes = vec![StateWrite {
+        namespace: "p".to_owned(),
+        key: "balance".to_owned(),
+        value: Some("100".into()),
+    }];
+    let unit = Unit {
+        writes,
+        ..Unit::default()
+    };
+    net.at[A].memory.commit(unit).wait().unwrap();
+    net.run(10);
+    assert_eq!(net.phase(A), Some(MovePhase::Copying));
+    let confirmed = MoveOrder {
+        leave_state: true,
+        ..to(B)
+    };
+    net.order(A, confirmed).unwrap();
+    net.finish();
+    assert_eq!(net.phase(A), None);
+}
+
+#[test]
 fn a_version_that_was_rolled_back_does_not_serve_after_a_move() {
     let mut net = Net::new();
     let version = |digest| update("p", ready("p", digest), &[], &[("q", &[])]);
