@@ -346,6 +346,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
         inherits_expiry: false,
         is_repeat_only: false,
         allows_copy_key: false,
+        is_edited_copy: false,
         amqp,
     };
     let found = put::faults(&options);

@@ -98,6 +98,10 @@ pub struct PutOptions {
     /// published to an exchange, and for the keys of resent copies.
     #[serde(skip)]
     pub allows_copy_key: bool,
+    /// Whether `amqp` belongs to a message that a handler has edited. The host then keeps only its
+    /// route, and only for a retry queue. A worker cannot decide that, because it knows no queues.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_edited_copy: bool,
     /// The exchange, routing key and AMQP properties, if the message is published to an exchange.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amqp: Option<Publication>,

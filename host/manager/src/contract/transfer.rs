@@ -280,6 +280,7 @@ impl Carried {
             properties: self.properties.clone(),
             idempotency_key: self.key.clone(),
             allows_copy_key: true,
+            is_edited_copy: false,
             amqp: self.amqp.clone(),
             ..PutOptions::default()
         }

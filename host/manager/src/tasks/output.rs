@@ -10,10 +10,11 @@ use oncue_core::time::Timestamp;
 
 use super::puts::correlation;
 use super::task::Task;
-use crate::contract::port::{PutOptions, PutRequest};
+use crate::contract::port::{PortError, PutOptions, PutRequest};
 use crate::contract::reply::{REPLY_LIFETIME, is_reply_queue};
 use crate::contract::task::Delivered;
 use crate::queues::redriven::mark_properties;
+use crate::queues::route::Route;
 
 /// A handler's output queue, and the largest message that the queue accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +106,7 @@ impl Task {
             inherits_expiry: false,
             is_repeat_only: false,
             allows_copy_key: false,
+            is_edited_copy: false,
             amqp: header
                 .amqp
                 .as_ref()
@@ -119,19 +121,13 @@ impl Task {
         }
     }
 
-    /// Returns the route that an edited copy of `message` needs to come back from `queue`, if that
-    /// is a retry queue. Elsewhere, edited content must not appear to come from an exchange.
-    #[must_use]
-    pub fn retry_route(&self, message: &Delivered, queue: &QueueName) -> Option<Publication> {
-        let Some(original) = &message.message.header.amqp else {
-            return self.shared.return_route(&message.queue, queue);
-        };
-        let uses_keys = self.shared.look_up(queue, |state| {
-            (state.declaration()).is_some_and(|it| it.exchange_for_own_keys().is_some())
-        });
-        // A worker does not know the queue, and must not lose the route.
-        let route = Publication::routed(original.exchange(), original.routing_key());
-        route.ok().filter(|_| uses_keys.unwrap_or(true))
+    /// Prepares `options` so that an edited copy of `message` comes back from `queue`, if that is a
+    /// retry queue.
+    pub fn keep_route(&self, message: &Delivered, queue: &QueueName, options: &mut PutOptions) {
+        let original = message.message.header.amqp.as_ref();
+        options.is_edited_copy = original.is_some();
+        options.amqp = (original.map(crate::contract::amqp::forwarded))
+            .or_else(|| self.shared.return_route(&message.queue, queue));
     }
 
     /// Sets the expiry in `options`, so that a copy of `message` cannot outlive the original.
@@ -148,6 +144,28 @@ impl Task {
             mark_properties(&mut options.properties);
         }
     }
+}
+
+/// Returns the route that an edited copy of `original` needs to come back from a retry queue. On
+/// other queues it gets none, because edited content must not appear to come from an exchange.
+#[cold]
+pub(super) fn route_of_edited(
+    original: &Publication,
+    route: &Route,
+) -> Result<Option<Publication>, PortError> {
+    let declaration = route.queue.declaration();
+    if declaration.is_none_or(|it| it.exchange_for_own_keys().is_none()) {
+        return Ok(None);
+    }
+    if original.all_routing_keys().len() > 1 {
+        return Err(PortError::Other(format!(
+            "an edited message loses the routing keys in its CC and BCC headers, so it might not \
+             come back from the retry queue \"{queue}\"; send the message unchanged, or give that \
+             queue an x-dead-letter-routing-key [invalid-message]",
+            queue = route.queue.name
+        )));
+    }
+    Ok(Publication::routed(original.exchange(), original.routing_key()).ok())
 }
 
 /// Returns whether `message` is a reply and `expires` is just the default expiry time for replies.

@@ -15,6 +15,7 @@ use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, IdempotencyKey, PendingPut, Put}
 use oncue_store::{CommitError, StoreError};
 
 use super::open_unit::OpenUnit;
+use super::output::route_of_edited;
 use super::task::Task;
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::key_for;
@@ -240,6 +241,11 @@ impl Task {
         let id = next_id();
         if request.options.correlation_id.is_some() || request.options.reply_to.is_some() {
             self.link_to_request(unit, route, &mut request, tagger.map(|it| it.tag(id)));
+        }
+        if request.options.is_edited_copy
+            && let Some(original) = request.options.amqp.take()
+        {
+            request.options.amqp = route_of_edited(&original, route)?;
         }
         if let Some(publication) = &mut request.options.amqp {
             route.readdress_copy(publication);

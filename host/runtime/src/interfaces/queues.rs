@@ -235,6 +235,7 @@ fn put_options(options: PutOptions) -> Result<port::PutOptions, CallError> {
         inherits_expiry: false,
         is_repeat_only: false,
         allows_copy_key: false,
+        is_edited_copy: false,
         amqp: None,
     })
 }

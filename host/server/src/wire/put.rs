@@ -301,6 +301,7 @@ mod tests {
             inherits_expiry: false,
             is_repeat_only: false,
             allows_copy_key: false,
+            is_edited_copy: false,
             amqp: None,
         };
         let read = from_headers(&to_headers(&options)).expect("options");

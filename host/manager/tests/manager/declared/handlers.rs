@@ -397,20 +397,39 @@ fn a_backout_avoids_a_quorum_queue_while_the_store_is_full() {
 
 #[test]
 fn an_edited_copy_keeps_its_route_only_on_the_way_to_a_retry_queue() {
-    let mut rig = Rig::new();
-    rig.define("plain", &[]);
-    declare(&mut rig, "retry", &[TO_DEFAULT]);
-    rig.trigger_plugin("p", &[], &[("in", &[])]);
-    let route = oncue_core::amqp::Publication::routed("orders", "pay.eu").ok();
-    let options = PutOptions {
-        amqp: route.clone(),
-        ..PutOptions::default()
-    };
-    rig.put_with("in", "x", options);
-    let task = rig.task_of("in");
-    let Got::Message(input) = rig.get(&task) else {
-        panic!("a message is there");
-    };
-    assert_eq!(task.retry_route(&input, &name("retry")), route);
-    assert_eq!(task.retry_route(&input, &name("plain")), None);
+    use oncue_core::amqp::{FieldValue, Publication};
+    use oncue_manager::contract::port::PutRequest;
+
+    let route = Publication::routed("orders", "pay.eu").unwrap();
+    let copies = [("CC", Some(FieldValue::Array(vec!["audit".into()])))];
+    for (sent, queue, stored) in [
+        (route.clone(), "retry", Some(Some(route.clone()))),
+        (route.clone(), "plain", Some(None)),
+        (route.with_headers(&copies), "retry", None),
+    ] {
+        let mut rig = Rig::new();
+        rig.define("plain", &[]);
+        declare(&mut rig, "retry", &[TO_DEFAULT]);
+        rig.trigger_plugin("p", &[("grants.put", "*")], &[("in", &[])]);
+        let options = PutOptions {
+            amqp: Some(sent),
+            ..PutOptions::default()
+        };
+        rig.put_with("in", "x", options);
+        let task = rig.task_of("in");
+        let Got::Message(input) = rig.get(&task) else {
+            panic!("a message is there");
+        };
+        let mut options = PutOptions::default();
+        task.keep_route(&input, &name(queue), &mut options);
+        let put = task.put(PutRequest {
+            queue: name(queue),
+            body: "edited".into(),
+            options,
+        });
+        assert_eq!(put.is_ok(), stored.is_some());
+        rig.end(&task, CallEnd::Ok);
+        let copy = rig.browse(queue).pop();
+        assert_eq!(copy.map(|it| it.message.header.amqp), stored);
+    }
 }

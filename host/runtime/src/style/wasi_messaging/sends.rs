@@ -152,7 +152,9 @@ fn options_of_send(
         drop_received_correlation(message, &mut options);
     }
     let session = guest.session()?;
-    options.amqp = (message.delivered()).and_then(|it| session.retry_route(it, queue));
+    if let Some(received) = message.delivered() {
+        session.keep_route(received, queue, &mut options);
+    }
     let Some(original) = message.original() else {
         return Ok(options);
     };
