@@ -288,16 +288,9 @@ impl<'a> Arrivals<'a> {
             );
             return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
         }
-        // A message that returns from a cancelled move got its exchange name here.
         let is_returning =
             is_stray && self.shared.homes.shipped_to.read().get(target) == Some(self.from);
-        let sender = self.sender();
-        let exchange = match is_returning {
-            true => Ok(()),
-            false => sender.check_exchange(put),
-        };
-        exchange
-            .and_then(|()| sender.check_reply_to(put))
+        (self.sender().check_names(put, is_returning))
             .map_err(|error| Obstacle::Lasting(DeadLetterReason::NotPermitted, error.message))?;
         let route = self.shared.route(target).map_err(|error| *error)?;
         if route.remote().is_none() {

@@ -52,8 +52,8 @@ impl ChannelSender<'_> {
         })
     }
 
-    /// Appends `@SENDER` to the `user-id` of `sent`, so that a consumer cannot mistake it for a user
-    /// of this queue manager. A host without tokens authenticates no users, and keeps the id.
+    /// Appends `@SENDER` to the `user-id` of `sent`, so that a consumer cannot mistake it for a
+    /// user of this queue manager. A host without tokens authenticates no users, and keeps the id.
     #[cold]
     pub(super) fn with_qualified_user(&self, sent: Publication) -> Publication {
         let properties = sent.properties();
@@ -72,8 +72,18 @@ impl ChannelSender<'_> {
         })
     }
 
+    /// Fails if the message names an exchange or a reply-to queue that the sender may not use.
+    ///
+    /// A message that returns from a cancelled move got its exchange's name here.
+    pub(super) fn check_names(&self, put: &Put, is_returning: bool) -> Result<(), ApiError> {
+        if !is_returning {
+            self.check_exchange(put)?;
+        }
+        self.check_reply_to(put)
+    }
+
     /// Fails if the sender may not publish to the exchange that the message names as its origin.
-    pub(super) fn check_exchange(&self, put: &Put) -> Result<(), ApiError> {
+    fn check_exchange(&self, put: &Put) -> Result<(), ApiError> {
         // Consumers may trust a message because of its exchange. The name cannot be changed
         // instead, because some consumers publish their retries to it.
         let exchange = put.header.amqp.as_ref().map_or("", Publication::exchange);

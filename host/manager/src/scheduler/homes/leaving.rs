@@ -73,14 +73,7 @@ impl Manager {
             Some(it) if order.to == own && it.phase != MovePhase::Opening => {
                 it.phase = MovePhase::Cancelling;
             }
-            Some(it) => {
-                let why = format!(
-                    "the queue is already moving to \"{destination}\"; wait for that move to end. \
-                     If that move cannot finish, use --force at both queue managers",
-                    destination = it.other
-                );
-                return Err(refused(queue, why));
-            }
+            Some(it) => return Err(already_moving(queue, &it.other)),
             None => {
                 self.shared.check_confirmed(queue)?;
                 check_no_overdue_run(&self.shared, &self.schedules, entry)?;
@@ -212,4 +205,12 @@ fn take_part(
         }
     }
     Ok(())
+}
+
+fn already_moving(queue: &QueueName, destination: &ManagerName) -> ApiError {
+    let why = format!(
+        "the queue is already moving to \"{destination}\"; wait for that move to end. If that \
+         move cannot finish, use --force at both queue managers"
+    );
+    refused(queue, why)
 }
