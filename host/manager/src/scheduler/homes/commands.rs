@@ -27,6 +27,11 @@ impl Manager {
                 answering(self.order_move(&queue, order, agreement, now), answer)
             }
             HomeOrder::Users(queue, answer) => {
+                if let Some(row) = homes.without_lifted_safeguards(&cx.catalog, targets, &queue) {
+                    let why = "the move is saving its progress".to_owned();
+                    let staged = self.stage_move(&queue, row, None, now);
+                    return answering(Ok(staged.then(|_, _| Ok(Some(why)))), answer);
+                }
                 let wait = homes.wait_before_step(cx, targets, &self.schedules, &queue);
                 answering(wait.map(at_once), answer)
             }

@@ -23,8 +23,8 @@ use oncue_core::time::Timestamp;
 use oncue_core::trigger::gate::Control;
 use oncue_store::{MessageState, StoreError};
 
-use super::HomeTable;
 use super::holds::{LOOKED_THROUGH, users_of};
+use super::{HomeTable, MoveRow};
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::contract::home::MoveOrder;
@@ -50,6 +50,24 @@ const MARKS_EXAMINED: usize = 1_000;
 const ROUTES_NAMED: usize = 5;
 
 impl HomeTable {
+    /// Returns the record of an outgoing move without the safeguards that have been lifted since it
+    /// began, or `None` if there are none.
+    ///
+    /// A pause that was lifted here may have been lifted at the destination too, so a later pause
+    /// must count as new.
+    pub(super) fn without_lifted_safeguards(
+        &self,
+        catalog: &Catalog,
+        targets: &Targets,
+        queue: &QueueName,
+    ) -> Option<MoveRow> {
+        let present = safeguards_of(catalog, targets, catalog.queues.get(queue)?);
+        let mut row = self.row(queue);
+        let before = row.safeguards.len();
+        row.safeguards.retain(|it| present.contains(it));
+        (row.safeguards.len() < before).then_some(row)
+    }
+
     /// Returns a description of what an outgoing queue move is waiting for, or `None` if the move
     /// can continue.
     ///
@@ -63,12 +81,6 @@ impl HomeTable {
         schedules: &Schedules,
         queue: &QueueName,
     ) -> Result<Option<String>, ApiError> {
-        // A pause that was lifted here may have been lifted at the destination too, so a later
-        // pause must count as new.
-        if let Some((row, entry)) = self.rows.get_mut(queue).zip(cx.catalog.queues.get(queue)) {
-            let present = safeguards_of(&cx.catalog, targets, entry);
-            row.safeguards.retain(|it| present.contains(it));
-        }
         if let Some(users) = users_of(cx, queue) {
             return Ok(Some(users));
         }

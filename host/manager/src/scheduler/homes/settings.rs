@@ -57,6 +57,10 @@ impl MoveSettings {
             return Some("the plugin's version".to_owned());
         }
         let now = Self::of(catalog, targets, entry);
+        // While the plugin is loading or absent, a rollback does not show.
+        if self.version.is_some() && now.version.is_none() {
+            return Some("the plugin, which is not loaded now,".to_owned());
+        }
         let changed = |old: &AttributeValues, new: &AttributeValues| {
             let mut values = old.iter();
             let found = values.find(|(name, value)| new.get(*name).is_some_and(|it| it != *value));

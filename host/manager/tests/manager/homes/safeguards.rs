@@ -263,6 +263,7 @@ fn a_pause_that_was_lifted_and_repeated_during_a_move_halts_it() {
     }
     net.run(5);
     pause(&mut net.at[A], true);
+    net.crash(A);
     net.cut = None;
     net.run(20);
     assert_eq!(net.phase(A), Some(MovePhase::Copying));
@@ -360,6 +361,15 @@ fn state_that_is_first_written_during_a_move_halts_it_until_confirmed() {
     net.order(A, confirmed).unwrap();
     net.finish();
     assert_eq!(net.phase(A), None);
+}
+
+#[test]
+fn a_move_waits_while_the_sources_plugin_is_not_loaded() {
+    let mut net = served();
+    net.order(A, to(B)).unwrap();
+    net.crash(A);
+    net.run(10);
+    assert_eq!(net.phase(A), Some(MovePhase::Copying));
 }
 
 #[test]
