@@ -100,24 +100,8 @@ impl HomeTable {
             );
             return Err(refused(queue, why));
         }
-        let settings = row.settings.as_ref();
-        if let Some(what) = settings.and_then(|it| it.first_change(&cx.catalog, targets, entry)) {
-            let why = format!(
-                "{what} changed at the source after the move began, and the move would not carry \
-                 that change over. To continue the move, first make the change at \
-                 \"{destination}\" too. Then undo it at the source",
-                destination = record.other
-            );
-            return Err(refused(queue, why));
-        }
-        if settings.is_some_and(|it| !it.leaves_state)
-            && let Some(plugin) = plugin_with_state(&cx.catalog, entry)?
-        {
-            let why = format!(
-                "plugin \"{plugin}\" wrote key-value state after the move began, and a move does \
-                 not copy state. To continue without it, repeat the command with --leave-state"
-            );
-            return Err(refused(queue, why));
+        if let Some(settings) = &row.settings {
+            settings.check(&cx.catalog, targets, entry, &record.other)?;
         }
         check_no_blocked_group(&cx.shared, queue)?;
         check_no_restored_message(&cx.catalog, entry)?;

@@ -2,10 +2,14 @@
 //! checked only against the settings from before the move, so the change would be lost.
 
 use oncue_core::home::{AttributeValues, attribute_values, process_values};
+use oncue_core::names::ManagerName;
 use oncue_core::queue_table::QueueEntry;
 use serde::{Deserialize, Serialize};
 
-use super::safeguards::{effective_attributes, held_version, process_of};
+use super::safeguards::{
+    effective_attributes, held_version, plugin_with_state, process_of, refused,
+};
+use crate::contract::error::ApiError;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::targets::Targets;
 
@@ -45,8 +49,42 @@ impl MoveSettings {
         }
     }
 
+    /// Fails if the move to `destination` would leave a changed setting or new state behind.
+    pub(super) fn check(
+        &self,
+        catalog: &Catalog,
+        targets: &Targets,
+        entry: &QueueEntry,
+        destination: &ManagerName,
+    ) -> Result<(), ApiError> {
+        if let Some(what) = self.first_change(catalog, targets, entry) {
+            let why = format!(
+                "{what} changed at the source after the move began, and the move would not carry \
+                 that change over. To continue the move, first make the change at \
+                 \"{destination}\" too. Then undo it at the source"
+            );
+            return Err(refused(&entry.name, why));
+        }
+        // While the plugin is loading or absent, a rollback does not show.
+        if self.version.is_some() && catalog.handler_of(entry).is_none() {
+            let why = "the queue's plugin is not loaded at the source; wait for it to load, or \
+                       install it again";
+            return Err(refused(&entry.name, why));
+        }
+        if !self.leaves_state
+            && let Some(plugin) = plugin_with_state(catalog, entry)?
+        {
+            let why = format!(
+                "plugin \"{plugin}\" wrote key-value state after the move began, and a move does \
+                 not copy state. To continue without it, repeat the command with --leave-state"
+            );
+            return Err(refused(&entry.name, why));
+        }
+        Ok(())
+    }
+
     /// Returns the name of a setting that has changed since these were recorded, if any.
-    pub(super) fn first_change(
+    fn first_change(
         &self,
         catalog: &Catalog,
         targets: &Targets,
@@ -57,10 +95,6 @@ impl MoveSettings {
             return Some("the plugin's version".to_owned());
         }
         let now = Self::of(catalog, targets, entry);
-        // While the plugin is loading or absent, a rollback does not show.
-        if self.version.is_some() && now.version.is_none() {
-            return Some("the plugin, which is not loaded now,".to_owned());
-        }
         let changed = |old: &AttributeValues, new: &AttributeValues| {
             let mut values = old.iter();
             let found = values.find(|(name, value)| new.get(*name).is_some_and(|it| it != *value));
