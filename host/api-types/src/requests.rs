@@ -97,6 +97,10 @@ pub struct MoveRequest {
     /// queue manager. The plugin then uses that state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reuse_state: Option<bool>,
+    /// Allows cancelling a move even if messages may have reached the destination queue manager.
+    /// Those messages return behind later ones, even within a group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow_reorder: Option<bool>,
     /// Reassigns the queue immediately, without coordinating with the other queue manager. Only
     /// this manager is changed, and it abandons any move in progress. Message order is not
     /// preserved.

@@ -154,6 +154,7 @@ pub(super) async fn move_home(it: OnQueue) -> Response {
         to,
         leave_state: it.asks_for("leave-state"),
         reuse_state: it.asks_for("reuse-state"),
+        allow_reorder: false,
         force: false,
     };
     let done = it.viewer.queues().move_home(&it.queue, order).await;

@@ -19,8 +19,8 @@ and a rollback to an earlier plugin version. If the queue's handler has put mess
 queue managers, the move waits until they are sent.
 
 To cancel a move, set --to to the queue manager that the queue is moving from. Messages that have \
-already moved are sent back and queued behind the messages that stayed. To preserve the order, let \
-the move finish and then move the queue back.";
+already moved would return behind the messages that stayed, so such a cancel needs \
+--allow-reorder. To preserve the order, let the move finish and then move the queue back.";
 
 #[derive(Args, Debug)]
 pub(crate) struct MoveQueueArgs {
@@ -36,6 +36,9 @@ pub(crate) struct MoveQueueArgs {
     /// Move the queue even if its plugin already has state at the destination, and use that state
     #[arg(long)]
     pub(crate) reuse_state: bool,
+    /// Cancel a move even if messages that have moved would return behind later ones
+    #[arg(long)]
+    pub(crate) allow_reorder: bool,
     /// Return as soon as the move has started
     #[arg(long)]
     pub(crate) no_wait: bool,

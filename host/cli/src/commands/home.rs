@@ -57,6 +57,7 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
         to: to.to_owned(),
         leave_state: Some(args.leave_state),
         reuse_state: args.reuse_state.then_some(true),
+        allow_reorder: args.allow_reorder.then_some(true),
         force: Some(args.force),
     };
     let request = Request::post(&["queues", name, "move"])
@@ -90,6 +91,10 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
     if view.home != to {
         let message = format!("the move was cancelled; {}", sentence(&view));
         return Err(Failure::coded(Code::MoveRefused, message));
+    }
+    if stays_here && !args.force {
+        let text = format!("queue \"{name}\" stays at queue manager \"{to}\"");
+        return done(context, &json, &text);
     }
     let text = format!(
         "queue \"{name}\" is now stored at queue manager \"{to}\". Update the queue's home \

@@ -33,6 +33,9 @@ pub struct MoveOrder {
     /// Whether to move the queue even if the destination manager already has key-value state for
     /// the queue's handler. The handler will use that state, which may be outdated.
     pub reuse_state: bool,
+    /// Whether to cancel a move even though messages may have reached the destination. Those
+    /// messages return behind the ones that stayed.
+    pub allow_reorder: bool,
     /// Whether to skip the transfer, and only change the local definition to say that the
     /// destination manager stores the queue. No other queue manager is contacted, and any move in
     /// progress is abandoned.

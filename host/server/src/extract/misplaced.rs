@@ -44,7 +44,7 @@ const SELECTORS: [&str; 8] = [
 /// one is rejected.
 ///
 /// [`SELECTORS`] lists more such names.
-const OPTIONS: [&str; 14] = [
+const OPTIONS: [&str; 15] = [
     "to",
     "force",
     "remove",
@@ -59,6 +59,7 @@ const OPTIONS: [&str; 14] = [
     "include-resent",
     "leave-state",
     "reuse-state",
+    "allow-reorder",
 ];
 
 /// Rejects a request that has parameters in the wrong place, such as in a header instead of the

@@ -59,21 +59,23 @@ async fn move_queue(
 ) -> RouteResult<Json<Value>> {
     let read = fields.read(
         query,
-        &["to", "leave-state", "reuse-state", "force"],
-        |(to, leave_state, reuse_state, force): &mut (Option<ManagerName>, bool, bool, bool),
-         name,
-         value| {
+        &["to", "leave-state", "reuse-state", "allow-reorder", "force"],
+        |request: &mut MoveFields, name, value| {
             match name {
-                "to" => *to = Some(ManagerName::new(text(value)?).map_err(|it| it.to_string())?),
-                "force" => *force = boolean(value)?,
-                "reuse-state" => *reuse_state = boolean(value)?,
-                _ => *leave_state = boolean(value)?,
+                "to" => {
+                    let to = ManagerName::new(text(value)?).map_err(|it| it.to_string())?;
+                    request.to = Some(to);
+                }
+                "force" => request.force = boolean(value)?,
+                "reuse-state" => request.reuse_state = boolean(value)?,
+                "allow-reorder" => request.allow_reorder = boolean(value)?,
+                _ => request.leave_state = boolean(value)?,
             }
             Ok(())
         },
     );
-    let (to, leave_state, reuse_state, force) = read.await?;
-    let to = to.ok_or_else(|| {
+    let request = read.await?;
+    let to = request.to.ok_or_else(|| {
         let fault = Fault::new(
             "to",
             "is missing; name the queue manager to move the queue to",
@@ -82,9 +84,20 @@ async fn move_queue(
     })?;
     let order = MoveOrder {
         to,
-        leave_state,
-        reuse_state,
-        force,
+        leave_state: request.leave_state,
+        reuse_state: request.reuse_state,
+        allow_reorder: request.allow_reorder,
+        force: request.force,
     };
     json(&session.queues().move_home(&queue, order).await?)
+}
+
+/// The fields of a move request, while they are being read.
+#[derive(Default)]
+struct MoveFields {
+    to: Option<ManagerName>,
+    leave_state: bool,
+    reuse_state: bool,
+    allow_reorder: bool,
+    force: bool,
 }

@@ -94,6 +94,7 @@ impl Spread {
             to: manager_name(self.layout, to),
             leave_state: true,
             reuse_state: true,
+            allow_reorder: true,
             force: false,
         };
         self.visit(home, |handle, ledger| async move {

@@ -33,6 +33,12 @@ impl Manager {
                     return answering(Ok(staged.then(|_, _| Ok(Some(why)))), answer);
                 }
                 let wait = homes.wait_before_step(cx, targets, &self.schedules, &queue);
+                if matches!(wait, Ok(None))
+                    && let Some(row) = homes.with_transfer_begun(&queue)
+                {
+                    let staged = self.stage_move(&queue, row, None, now);
+                    return answering(Ok(staged.then(|_, _| Ok(None))), answer);
+                }
                 answering(wait.map(at_once), answer)
             }
             HomeOrder::ScheduledUntil(queue, answer) => {

@@ -71,6 +71,7 @@ impl Manager {
                 }
             }
             Some(it) if order.to == own && it.phase != MovePhase::Opening => {
+                check_cancel(entry, it, row.settings.as_ref(), &order)?;
                 it.phase = MovePhase::Cancelling;
             }
             Some(it) => return Err(already_moving(queue, &it.other)),
@@ -129,6 +130,31 @@ impl Manager {
             written.inspect_err(|_| manager.shared.store.release(owner, &held))
         }))
     }
+}
+
+/// Fails if cancelling the move `record` would send messages back, because they would arrive behind
+/// the queue's later messages. The operator can allow that in `order`.
+fn check_cancel(
+    entry: &QueueEntry,
+    record: &Move,
+    settings: Option<&MoveSettings>,
+    order: &MoveOrder,
+) -> Result<(), ApiError> {
+    // The source keeps a batch until the destination acknowledges it.
+    let may_have_arrived = settings.is_some_and(|it| it.has_begun) && entry.counts.depth() > 0;
+    let is_allowed = order.allow_reorder || record.phase == MovePhase::Cancelling;
+    if is_allowed || (record.messages == 0 && !may_have_arrived) {
+        return Ok(());
+    }
+    let text = format!(
+        "cancelling the move of queue \"{queue}\" could reorder its messages, even within a group. \
+         Messages that have reached \"{destination}\" would return behind later ones. To keep the \
+         order, let the move finish and then move the queue back. To cancel anyway, repeat the \
+         command with --allow-reorder",
+        queue = entry.name,
+        destination = record.other
+    );
+    Err(ApiError::new(Code::MoveRefused, text))
 }
 
 /// Returns whether to assume that a queue has external consumers after an operator forces it to

@@ -88,6 +88,15 @@ impl HomeTable {
         self.rows.get(queue).cloned().unwrap_or_default()
     }
 
+    /// Returns the record of an outgoing move with its transfer marked as begun, or `None` if the
+    /// record needs no change.
+    fn with_transfer_begun(&self, queue: &QueueName) -> Option<MoveRow> {
+        let mut row = self.row(queue);
+        let settings = row.settings.as_mut().filter(|it| !it.has_begun)?;
+        settings.has_begun = true;
+        Some(row)
+    }
+
     /// Returns the store change that deletes the saved state of a queue's moves between managers,
     /// if there is any. Used when the queue is deleted.
     pub(crate) fn deletion(&self, queue: &QueueName) -> Option<RecordChange> {

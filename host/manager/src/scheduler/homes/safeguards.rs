@@ -89,6 +89,10 @@ impl HomeTable {
         let (Some(record), Some(entry)) = (record, cx.catalog.queues.get(queue)) else {
             return Ok(None);
         };
+        // The mover may have read its record before the cancel, and must not send another batch.
+        if record.phase == MovePhase::Cancelling {
+            return Ok(Some("the move is being cancelled".to_owned()));
+        }
         let present = safeguards_of(&cx.catalog, targets, entry);
         if let Some(brake) = present.difference(&row.safeguards).find(|it| it.is_brake()) {
             let why = format!(

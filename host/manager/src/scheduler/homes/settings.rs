@@ -34,6 +34,9 @@ pub(super) struct MoveSettings {
     process: AttributeValues,
     /// Whether the operator has confirmed that the plugin's state stays behind.
     pub(super) leaves_state: bool,
+    /// Whether the transfer has begun. The destination may then have messages that it has not
+    /// acknowledged.
+    pub(super) has_begun: bool,
 }
 
 impl MoveSettings {
@@ -46,6 +49,7 @@ impl MoveSettings {
             queue,
             process: process.unwrap_or_default(),
             leaves_state: false,
+            has_begun: false,
         }
     }
 

@@ -155,6 +155,7 @@ fn a_reset_sets_aside_the_restored_messages_of_a_forced_move() {
         to: super::berlin(),
         leave_state: false,
         reuse_state: false,
+        allow_reorder: false,
         force: true,
     };
     again

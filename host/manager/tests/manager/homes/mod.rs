@@ -74,7 +74,16 @@ fn to(site: usize) -> MoveOrder {
         to: NAMES[site].parse().unwrap(),
         leave_state: false,
         reuse_state: false,
+        allow_reorder: false,
         force: false,
+    }
+}
+
+/// Returns the order that cancels a move from `site`, even if messages have left.
+fn cancel(site: usize) -> MoveOrder {
+    MoveOrder {
+        allow_reorder: true,
+        ..to(site)
     }
 }
 

@@ -291,7 +291,7 @@ fn a_cancelled_move_brings_each_message_back_once() {
     net.order(A, to(B)).unwrap();
     net.loses_answers = true;
     net.until(|net| net.at[B].depth("q") == 3);
-    net.order(A, to(A)).unwrap();
+    net.order(A, super::cancel(A)).unwrap();
     net.loses_answers = false;
     net.run(5);
     assert_eq!((net.at[A].bodies("q"), net.at[B].depth("q")), (bodies, 0));
@@ -359,7 +359,7 @@ fn a_move_to_a_manager_that_holds_the_queue_is_not_cancelled_into_two_homes() {
         },
     )
     .unwrap();
-    net.order(A, to(A)).unwrap();
+    net.order(A, super::cancel(A)).unwrap();
     net.run(5);
     refused(net.get(A), "[queue-moving]");
     assert!(
@@ -405,7 +405,7 @@ fn what_a_cancel_brings_back_passes_the_limits_of_its_queue_and_nothing_else_doe
     for limit in [("max-depth", "1"), ("put", "disabled")] {
         let (mut net, bodies) = stalled(PART_MESSAGES + 2);
         net.at[A].define("q", &[limit]);
-        net.order(A, to(A)).unwrap();
+        net.order(A, super::cancel(A)).unwrap();
         net.cut = None;
         net.run(5);
         net.crash(A);
@@ -414,6 +414,33 @@ fn what_a_cancel_brings_back_passes_the_limits_of_its_queue_and_nothing_else_doe
         assert_eq!(net.at[A].depth("q"), bodies.len() as u64);
         assert_eq!(net.at[A].bodies(DEAD), ["new"]);
     }
+}
+
+#[test]
+fn a_cancel_that_could_reorder_messages_needs_confirmation() {
+    let (mut net, _) = stalled(PART_MESSAGES + 2);
+    refused(net.order(A, to(A)), "--allow-reorder");
+
+    // The source has not heard that its first batch arrived.
+    let mut net = Net::new();
+    net.fill(3);
+    net.order(A, to(B)).unwrap();
+    net.loses_answers = true;
+    net.until(|net| net.at[B].depth("q") == 3);
+    net.crash(A);
+    refused(net.order(A, to(A)), "--allow-reorder");
+}
+
+#[test]
+fn a_cancel_before_the_transfer_needs_no_confirmation() {
+    let mut net = Net::new();
+    net.fill(3);
+    assert!(!net.get(A).unwrap().is_empty());
+    net.order(A, to(B)).unwrap();
+    net.run(2);
+    net.order(A, to(A)).unwrap();
+    net.run(5);
+    assert_eq!((net.phase(A), net.at[A].depth("q")), (None, 3));
 }
 
 #[test]
@@ -435,7 +462,7 @@ fn a_force_at_the_old_home_first_makes_no_dead_letters() {
 #[test]
 fn a_move_keeps_its_channel_and_a_cancel_that_hangs_names_the_way_out() {
     let (mut net, _) = stalled(PART_MESSAGES + 2);
-    net.order(A, to(A)).unwrap();
+    net.order(A, super::cancel(A)).unwrap();
     net.run(1);
     assert!(net.home(A).sentence.contains("--force"));
     let handle = net.at[A].handle.clone();
