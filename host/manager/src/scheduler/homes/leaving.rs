@@ -6,6 +6,7 @@ use oncue_core::definition::{TriggerType, Usage};
 use oncue_core::home::{Move, MovePhase, Needs};
 use oncue_core::message::Sequence;
 use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::process_table::ComponentState;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
@@ -186,6 +187,11 @@ fn needs_of(
         let why = format!("{MAX_MOVES} queues are already moving; wait for one to finish");
         return Err(refused(queue, why));
     }
+    if is_plugin_loading(catalog, entry) {
+        let why = "the queue's plugin is still loading, so the move could miss a rollback; run \
+                   \"oncue plugin wait\" and try again";
+        return Err(refused(queue, why));
+    }
     if !order.leave_state
         && let Some(plugin) = plugin_with_state(catalog, entry)?
     {
@@ -203,6 +209,12 @@ fn needs_of(
         takes_puts: entry.attributes.put,
         precautions: Some(precautions_of(catalog, targets, entry, order)?),
     })
+}
+
+fn is_plugin_loading(catalog: &Catalog, entry: &QueueEntry) -> bool {
+    let process = entry.attributes.process.as_ref();
+    let process = process.and_then(|name| catalog.processes.get(name));
+    process.is_some_and(|it| it.component == ComponentState::Compiling)
 }
 
 /// Locks the local copies of messages that a queue move has already transferred, so that the caller

@@ -7,7 +7,7 @@ use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::home::{HomeRequest, MoveOrder};
 use oncue_manager::contract::link::{decode, encode};
-use oncue_manager::contract::plugin::PINNED;
+use oncue_manager::contract::plugin::{PINNED, PluginState};
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::transfer::Transfer;
 use oncue_store::Store as _;
@@ -370,6 +370,14 @@ fn a_move_waits_while_the_sources_plugin_is_not_loaded() {
     net.crash(A);
     net.run(10);
     assert_eq!(net.phase(A), Some(MovePhase::Copying));
+}
+
+#[test]
+fn a_move_does_not_begin_while_the_sources_plugin_is_loading() {
+    let mut net = Net::new();
+    let loading = update("p", PluginState::Compiling, &[], &[("q", &[])]);
+    net.at[A].update(loading).unwrap();
+    refused(net.order(A, to(B)), "still loading");
 }
 
 #[test]
