@@ -250,10 +250,20 @@ impl ChannelTable {
             return;
         };
         let text = channel.facts().hold.map(|hold| hold.to_string());
+        // An outage is not stored, so only the alarm shows that it began before a restart.
+        let key = (Subject::Queue(queue.clone()), Alarm::ChannelRetrying);
+        let was_retrying = cx.alarms.is_listed(&key) || cx.alarms.was_raised(queue, key.1);
+        let has_messages = cx.shared.depth(queue) > 0;
         let status = channel.status.lock();
+        let is_untried = has_messages && status.may_send && !status.is_in_step;
         let (stopped, retrying) = match (&status.progress.stop, &status.outage) {
             (Some(stop), _) if stop.cause != StopCause::Operator => (text, None),
-            (None, Some(outage)) if now.since(outage.since) >= RETRY_GRACE => (None, text),
+            (None, Some(it)) if was_retrying || now.since(it.since) >= RETRY_GRACE => (None, text),
+            (None, None) if was_retrying && is_untried => {
+                let name = &channel.name;
+                let text = format!("channel \"{name}\" was retrying, and has not reconnected yet");
+                (None, Some(text))
+            }
             _ => (None, None),
         };
         drop(status);

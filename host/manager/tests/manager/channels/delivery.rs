@@ -74,6 +74,24 @@ fn a_link_that_is_down_is_tried_with_back_off_and_charges_nothing() {
 }
 
 #[test]
+fn the_alarm_of_a_retrying_channel_lasts_across_a_restart() {
+    let (mut paris, mut berlin) = pair();
+    paris.rig.put("orders@berlin", "one");
+    for _ in 0..6 {
+        paris.cut();
+        paris.rig.advance(30_000);
+    }
+    let mut paris = paris.restart();
+    assert!(paris.rig.alarm("channel-retrying").is_some());
+    paris.cut();
+    paris.rig.advance(1_000);
+    assert!(paris.rig.alarm("channel-retrying").is_some());
+    paris.send_to(&mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["one"]);
+    assert!(paris.rig.alarm("channel-retrying").is_none());
+}
+
+#[test]
 fn a_batch_in_doubt_arrives_once_through_restarts_clears_and_late_copies() {
     for has_arrived in [true, false] {
         let (mut paris, mut berlin) = pair();
