@@ -347,6 +347,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
         is_repeat_only: false,
         allows_copy_key: false,
         is_edited_copy: false,
+        copied_from: None,
         amqp,
     };
     let found = put::faults(&options);

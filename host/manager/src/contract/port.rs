@@ -102,6 +102,10 @@ pub struct PutOptions {
     /// route, and only for a retry queue. A worker cannot decide that, because it knows no queues.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_edited_copy: bool,
+    /// The queue of the original, if the message is a handler's copy of one that was put directly.
+    /// The host uses it to route the copy back from a retry queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_from: Option<QueueName>,
     /// The exchange, routing key and AMQP properties, if the message is published to an exchange.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amqp: Option<Publication>,

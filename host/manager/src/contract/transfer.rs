@@ -281,6 +281,7 @@ impl Carried {
             idempotency_key: self.key.clone(),
             allows_copy_key: true,
             is_edited_copy: false,
+            copied_from: None,
             amqp: self.amqp.clone(),
             ..PutOptions::default()
         }

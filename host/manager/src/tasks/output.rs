@@ -107,11 +107,8 @@ impl Task {
             is_repeat_only: false,
             allows_copy_key: false,
             is_edited_copy: false,
-            amqp: header
-                .amqp
-                .as_ref()
-                .map(crate::contract::amqp::forwarded)
-                .or_else(|| self.shared.return_route(&message.queue, queue)),
+            copied_from: header.amqp.is_none().then(|| message.queue.clone()),
+            amqp: header.amqp.as_ref().map(crate::contract::amqp::forwarded),
         };
         self.inherit_expiry(message, &mut options);
         PutRequest {
@@ -121,13 +118,12 @@ impl Task {
         }
     }
 
-    /// Prepares `options` so that an edited copy of `message` comes back from `queue`, if that is a
-    /// retry queue.
-    pub fn keep_route(&self, message: &Delivered, queue: &QueueName, options: &mut PutOptions) {
+    /// Prepares `options` so that an edited copy of `message` comes back from a retry queue.
+    pub fn keep_route(&self, message: &Delivered, options: &mut PutOptions) {
         let original = message.message.header.amqp.as_ref();
         options.is_edited_copy = original.is_some();
-        options.amqp = (original.map(crate::contract::amqp::forwarded))
-            .or_else(|| self.shared.return_route(&message.queue, queue));
+        options.copied_from = original.is_none().then(|| message.queue.clone());
+        options.amqp = original.map(crate::contract::amqp::forwarded);
     }
 
     /// Sets the expiry in `options`, so that a copy of `message` cannot outlive the original.

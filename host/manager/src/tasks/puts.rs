@@ -247,6 +247,9 @@ impl Task {
         {
             request.options.amqp = route_of_edited(&original, route)?;
         }
+        if let Some(source) = &request.options.copied_from {
+            request.options.amqp = self.shared.return_route(source, &route.queue.name);
+        }
         if let Some(publication) = &mut request.options.amqp {
             route.readdress_copy(publication);
         }

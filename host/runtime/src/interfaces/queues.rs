@@ -236,6 +236,7 @@ fn put_options(options: PutOptions) -> Result<port::PutOptions, CallError> {
         is_repeat_only: false,
         allows_copy_key: false,
         is_edited_copy: false,
+        copied_from: None,
         amqp: None,
     })
 }

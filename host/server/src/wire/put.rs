@@ -302,6 +302,7 @@ mod tests {
             is_repeat_only: false,
             allows_copy_key: false,
             is_edited_copy: false,
+            copied_from: None,
             amqp: None,
         };
         let read = from_headers(&to_headers(&options)).expect("options");

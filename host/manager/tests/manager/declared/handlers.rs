@@ -421,7 +421,7 @@ fn an_edited_copy_keeps_its_route_only_on_the_way_to_a_retry_queue() {
             panic!("a message is there");
         };
         let mut options = PutOptions::default();
-        task.keep_route(&input, &name(queue), &mut options);
+        task.keep_route(&input, &mut options);
         let put = task.put(PutRequest {
             queue: name(queue),
             body: "edited".into(),

@@ -382,6 +382,27 @@ fn a_forward_keeps_the_trace_and_the_end_of_life() {
 }
 
 #[test]
+fn a_forward_to_a_retry_queue_is_routed_back_to_its_source() {
+    use oncue_core::declared::ArgumentValue::Text;
+
+    let mut world = World::new(|call| async move {
+        let (message, retry) = (call.message.as_ref().expect("a message"), name("retry"));
+        let forwarded = call.task.forward_async(message, &retry).await;
+        forwarded.expect("a put");
+        CallEnd::Ok
+    });
+    let arguments = [("x-dead-letter-exchange", Text(""))];
+    crate::declared::declare(&mut world.rig, "retry", &arguments);
+    let process = [("runs-on", "worker"), ("grants.put", "retry")];
+    world.rig.plugin("p", &process, &[("in", &[])]);
+    world.worker("a");
+    world.rig.put("in", "x");
+    world.until(|world| world.rig.depth("retry") == 1);
+    let route = world.rig.browse("retry").remove(0).message.header.amqp;
+    assert_eq!(route.expect("a route").routing_key(), "in");
+}
+
+#[test]
 fn round_trips_beyond_the_deadline_cost_no_seat_and_later_calls_guess_again() {
     let mut world = World::new(|call| async move {
         call.log(&call.body);

@@ -153,7 +153,7 @@ fn options_of_send(
     }
     let session = guest.session()?;
     if let Some(received) = message.delivered() {
-        session.keep_route(received, queue, &mut options);
+        session.keep_route(received, &mut options);
     }
     let Some(original) = message.original() else {
         return Ok(options);
