@@ -208,6 +208,9 @@ fn the_python_kit_does_a_handlers_usual_work() {
     kit.fails("list-dataclass", "", "inherits from a built-in type");
     kit.fails("unannotated", "", "add a type annotation to amount");
     kit.puts("lossless-json", "", r#"{"content":{"7":{},"8":{"7":1}}}"#);
+    kit.puts("counter", "", r#"{"content":{"a":2}}"#);
+    kit.fails("linecache", "", "cannot load");
+    kit.puts("process-time", "", "True");
     kit.fails("awaited-future", "kit.otu", "did you mean \"kit.out\"?");
     kit.fails("unread-future", "kit.otu", "did you mean \"kit.out\"?");
     kit.fails("retry-without-reason", "", "taken as the reason");
@@ -388,6 +391,9 @@ fn go_loses_no_error(kit: &Kit) {
     kit.fails("invalid-keys", "abc", "has several keys");
     kit.fails("embedded-time", "abc", "its JSON form lacks Name");
     kit.fails("nested-time", "abc", "its JSON form lacks Name");
+    kit.fails("two-marshalers", "abc", "would lose its embedded Int");
+    kit.fails("decode-any", "[9007199254740993]", "would be rounded");
+    kit.puts("decode-any", "[100000000000000000000]", "[1e+20]");
     kit.fails("pointer-marshaler", "abc", "has a pointer receiver");
     kit.fails("pointer-marshaler-in-map", "abc", "has a pointer receiver");
     let text = r#"{"Empty":{}}"#;

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"oncue/internal/abi"
+	"oncue/internal/jsonform"
 )
 
 // Message is the message in hand, until the handler returns. Its body stays with the host until
@@ -57,12 +58,14 @@ func (m *Message) Text() (text string, err error) {
 }
 
 // JSON decodes the body as [json.Unmarshal] does, or returns a rejection that says what is wrong.
+// It also rejects an integer that would be rounded because it is decoded into an any.
 func (m *Message) JSON(into any) error {
 	text, err := m.Text()
 	if err != nil {
 		return err
 	}
-	switch err := json.Unmarshal([]byte(strings.TrimPrefix(text, "\uFEFF")), into); err.(type) {
+	text = strings.TrimPrefix(text, "\uFEFF")
+	switch err := jsonform.Unmarshal([]byte(text), into); err.(type) {
 	case nil, *json.InvalidUnmarshalError:
 		// A wrong argument is not the message's fault.
 		return err

@@ -110,7 +110,8 @@ def _check_dataclasses(root: object) -> None:
 def _fields(value: Any) -> dict[str, Any]:
     if not dataclasses.is_dataclass(type(value)):
         raise TypeError(f"JSON cannot hold a {type(value).__name__}; convert it first")
-    return dataclasses.asdict(value)
+    # The encoder descends into the values. `dataclasses.asdict` would corrupt a `Counter`.
+    return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
 
 
 def _check_keys(pairs: list[tuple[str, Any]]) -> None:

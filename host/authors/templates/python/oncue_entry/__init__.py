@@ -3,6 +3,7 @@ commits only when all of the handler's work has run and ended well."""
 
 import math
 import sys
+import time
 from collections.abc import Coroutine
 from typing import Any, get_args
 
@@ -20,6 +21,11 @@ FAILURES = get_args(Failure)
 
 # Err is a frozen dataclass, but context managers assign to the traceback of an exception.
 del Err.__setattr__
+
+# As for a script, the first entry is the project's folder. componentize-py puts its own first.
+sys.path.sort(key=lambda folder: f"{folder}/" != imports.PROJECT)
+# WASI has no CPU clock, and wasi-libc's substitute subtracts a time that was read during the build.
+vars(time).update(process_time=time.monotonic, process_time_ns=time.monotonic_ns)
 
 files.install()
 locales.install()

@@ -17,6 +17,8 @@ from collections.abc import Callable, Iterator
 from types import FrameType, SimpleNamespace
 from typing import Any
 
+from . import imports
+
 TEMPORARY = "/tmp"
 # The descriptors of these files begin above those that the C library uses.
 FIRST_DESCRIPTOR = 1000
@@ -117,7 +119,10 @@ def _omitted_error(path: Any, node: _Omitted) -> Exception:
     while frame is not None:
         function, module = frame.f_code.co_name, frame.f_globals.get("__name__", "")
         is_loader = module.partition(".")[0] in ("importlib", "_frozen_importlib_external")
-        if module == "linecache" or (is_loader and function == "get_source"):
+        caller = frame.f_back.f_globals.get("__name__") if frame.f_back else None
+        # The project's own code calls `linecache` to read data.
+        is_traceback = module == "linecache" and caller != module and caller not in imports.own
+        if is_traceback or (is_loader and function == "get_source"):
             wants_source = True
             break
         # Except in `get_source`, a loader needs the content.

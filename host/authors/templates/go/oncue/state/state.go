@@ -4,7 +4,6 @@ package state
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 
 	"oncue"
@@ -39,7 +38,7 @@ func JSON(key string, into any) error {
 	if !found {
 		return err
 	}
-	if err := json.Unmarshal([]byte(text), into); err != nil {
+	if err := jsonform.Unmarshal([]byte(text), into); err != nil {
 		return fmt.Errorf("state key %q is not the expected JSON: %w", key, err)
 	}
 	return nil

@@ -1,4 +1,4 @@
-// Package jsonform encodes message bodies and state values as JSON.
+// Package jsonform encodes and decodes message bodies and state values as JSON.
 package jsonform
 
 import (
@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"unicode/utf8"
@@ -28,8 +29,73 @@ func Marshal(value any) ([]byte, error) {
 	return text, err
 }
 
-// These hold the results of isLossyType, checkNames and checkReceiver for each type.
-var lossyTypes, nameErrors, receiverErrors sync.Map
+// Unmarshal is [json.Unmarshal], but it refuses an integer that is rounded because its target is an
+// interface, which holds every number as a float64.
+func Unmarshal(text []byte, into any) error {
+	if err := json.Unmarshal(text, into); err != nil || !hasLongNumber(text) {
+		return err
+	}
+	rounded := map[float64]json.Number{}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	for token, err := decoder.Token(); err == nil; token, err = decoder.Token() {
+		if number, is := token.(json.Number); is && !strings.ContainsAny(string(number), ".eE") {
+			// Marshal writes a large float64 as an integer, which must remain readable.
+			near, _ := number.Float64()
+			if strconv.FormatFloat(near, 'f', -1, 64) != string(number) {
+				rounded[near] = number
+			}
+		}
+	}
+	if len(rounded) == 0 {
+		return nil
+	}
+	return (visited{}).findRounded(reflect.ValueOf(into), rounded)
+}
+
+// hasLongNumber reports whether text has 16 digits in a row. A float64 holds any shorter integer.
+func hasLongNumber(text []byte) bool {
+	digits := 0
+	for _, char := range text {
+		if char < '0' || char > '9' {
+			digits = 0
+		} else if digits++; digits == 16 {
+			return true
+		}
+	}
+	return false
+}
+
+// findRounded returns an error if an interface in value holds one of the keys of rounded.
+func (seen visited) findRounded(value reflect.Value, rounded map[float64]json.Number) (err error) {
+	switch value.Kind() {
+	case reflect.Pointer:
+		if key := (pointer{value.Type(), value.Pointer()}); !seen[key] {
+			seen[key] = true
+			return seen.findRounded(value.Elem(), rounded)
+		}
+	case reflect.Interface:
+		if held := value.Elem(); held.CanFloat() && rounded[held.Float()] != "" {
+			return fmt.Errorf("the integer %s would be rounded, because an any holds numbers as "+
+				"float64; decode it into an int64, a json.Number or a json.RawMessage",
+				rounded[held.Float()])
+		}
+		return seen.findRounded(value.Elem(), rounded)
+	case reflect.Map, reflect.Slice, reflect.Array:
+		for _, element := range value.Seq2() {
+			err = cmp.Or(err, seen.findRounded(element, rounded))
+		}
+	case reflect.Struct:
+		decoded, _ := fieldsOf(value)
+		for _, field := range decoded {
+			err = cmp.Or(err, seen.findRounded(field, rounded))
+		}
+	}
+	return err
+}
+
+// These hold the results of isLossyType, checkNames, checkReceiver and marshalMethod for each type.
+var lossyTypes, nameErrors, receiverErrors, marshalMethods sync.Map
 
 // cached returns compute(kind), and stores the result for later calls.
 func cached[T any](cache *sync.Map, kind reflect.Type, compute func(reflect.Type) T) T {
@@ -82,16 +148,42 @@ func mayLose(kind reflect.Type, outer ...reflect.Type) bool {
 
 // checkReceiver refuses a type whose preferred marshal method has a pointer receiver.
 func checkReceiver(kind reflect.Type) error {
-	wanted := reflect.TypeFor[json.Marshaler]()
-	if !reflect.PointerTo(kind).Implements(wanted) {
-		wanted = reflect.TypeFor[encoding.TextMarshaler]()
-	}
-	if kind.Implements(wanted) || !reflect.PointerTo(kind).Implements(wanted) {
+	wanted, used := marshalMethod(reflect.PointerTo(kind)), marshalMethod(kind)
+	// The two methods for JSON are equivalent, and so are the two methods for text.
+	isEquivalent := strings.Contains(used, "JSON") == strings.Contains(wanted, "JSON")
+	if wanted == "" || used != "" && isEquivalent {
 		return nil
 	}
 	return fmt.Errorf("a %v would be encoded without its %s method, which has a pointer receiver; "+
-		"pass a pointer, and store pointers in maps and interfaces", kind, wanted.Method(0).Name)
+		"pass a pointer, and store pointers in maps and interfaces", kind, wanted)
 }
+
+// marshalMethod returns the name of a method that encodes a type, or "" if there is none.
+func marshalMethod(kind reflect.Type) string {
+	// The interface of this method cannot be imported in every version of Go.
+	_, hasJSONTo := kind.MethodByName("MarshalJSONTo")
+	switch {
+	case kind.Implements(reflect.TypeFor[json.Marshaler]()):
+		return "MarshalJSON"
+	case hasJSONTo && usesV2Methods():
+		return "MarshalJSONTo"
+	case kind.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
+		return "MarshalText"
+	case kind.Implements(reflect.TypeFor[encoding.TextAppender]()) && usesV2Methods():
+		return "AppendText"
+	}
+	return ""
+}
+
+// usesV2Methods reports whether this version of Go calls AppendText and MarshalJSONTo.
+func usesV2Methods() bool {
+	text, _ := json.Marshal(appendProbe{})
+	return string(text) != "{}"
+}
+
+type appendProbe struct{}
+
+func (appendProbe) AppendText(text []byte) ([]byte, error) { return text, nil }
 
 // checkAddressable applies checkReceiver to a value whose address the encoder cannot take.
 func checkAddressable(value reflect.Value) error {
@@ -173,12 +265,67 @@ func (seen visited) checkMarshaler(value reflect.Value) error {
 			lost = fmt.Errorf("a %v is encoded as its embedded %s alone, so its JSON form lacks "+
 				"%s; give the embedded field a name", value.Type(), field.Name, other)
 		}
-		if lost != nil && bytes.Equal(encode(value), encode(embedded)) {
+		if lost != nil && isEncodingOf(encode(value), embedded) {
 			return lost
 		}
 	}
 	return nil
 }
+
+// isEncodingOf reports whether text is the JSON form or the quoted text form of value. A struct
+// inherits the method for text alone if two of its embedded fields have a method for JSON.
+func isEncodingOf(text []byte, value reflect.Value) bool {
+	if bytes.Equal(text, encode(value)) {
+		return true
+	}
+	if value.Kind() == reflect.Pointer && value.IsNil() || !bytes.HasPrefix(text, []byte(`"`)) {
+		return false
+	}
+	if value.CanAddr() && value.Kind() != reflect.Pointer && value.Kind() != reflect.Interface {
+		value = value.Addr()
+	}
+	var plain []byte
+	switch held := value.Interface().(type) {
+	case encoding.TextAppender:
+		plain, _ = held.AppendText(nil)
+	case encoding.TextMarshaler:
+		plain, _ = held.MarshalText()
+	default:
+		return false
+	}
+	return bytes.Equal(text, encode(reflect.ValueOf(string(plain))))
+}
+
+// droppedField returns the name of an embedded field whose data JSON leaves out: the struct's field
+// at index, or a field embedded in it. It returns "" if there is none. An unexported field is
+// private, and may be left out, unless it is an error or has a marshal method.
+func droppedField(value reflect.Value, index int, outer ...reflect.Type) string {
+	field, held := value.Type().Field(index), reflect.Indirect(value.Field(index))
+	if !field.Anonymous || field.Tag.Get("json") == "-" || !held.IsValid() || held.IsZero() ||
+		slices.Contains(outer, field.Type) {
+		return ""
+	}
+	hasMethod := cached(&marshalMethods, reflect.PointerTo(held.Type()), marshalMethod) != ""
+	isData := hasMethod || implements[error](held)
+	if isFlattened(field) {
+		encoded, hasHiddenData := fieldsOf(held)
+		isOpaque := len(encoded) == 0 && (isData || field.IsExported()) && !isLock(held.Type())
+		if hasHiddenData && (hasMethod || isOpaque) {
+			return field.Name
+		}
+		for inner := range held.NumField() {
+			if name := droppedField(held, inner, append(outer, field.Type)...); name != "" {
+				return name
+			}
+		}
+	} else if isData && !field.IsExported() && !isEmbeddedStruct(field) {
+		return field.Name
+	}
+	return ""
+}
+
+// isLock reports whether a type has state, but no data to lose.
+func isLock(kind reflect.Type) bool { return kind.PkgPath() == "sync" && kind.Name() != "Map" }
 
 // readable returns a field of a struct in a form that can be encoded even if it is unexported.
 func readable(value reflect.Value, index int) reflect.Value {
@@ -199,6 +346,9 @@ func otherSetField(value reflect.Value, skipped int) string {
 		field, held := value.Type().Field(index), value.Field(index)
 		if index == skipped || field.Tag.Get("json") == "-" || held.IsZero() {
 			continue
+		}
+		if name := droppedField(value, index); name != "" {
+			return name
 		}
 		if isEmbeddedStruct(field) && !isMarshaler(held) {
 			if encoded, _ := fieldsOf(reflect.Indirect(held)); slices.ContainsFunc(encoded, isSet) {
@@ -300,11 +450,17 @@ func (seen visited) findLost(value reflect.Value) error {
 			return err
 		}
 		encoded, hasHiddenData := fieldsOf(value)
-		// A lock has state, but no data to lose.
-		isLock := value.Type().PkgPath() == "sync" && value.Type().Name() != "Map"
-		if len(encoded) == 0 && !isLock && (hasHiddenData || implements[error](value)) {
+		hasData := hasHiddenData || implements[error](value)
+		if len(encoded) == 0 && hasData && !isLock(value.Type()) {
 			return fmt.Errorf("a %v has no field that JSON includes, so its JSON form is {}; "+
 				"export its fields, or use its text", value.Type())
+		}
+		for index := range value.NumField() {
+			if name := droppedField(value, index); name != "" {
+				return fmt.Errorf("a %v would lose its embedded %s, whose data is unexported; "+
+					"use a named field that JSON can encode, or tag it `json:\"-\"`",
+					value.Type(), name)
+			}
 		}
 		for _, field := range encoded {
 			if field.IsValid() && !field.IsZero() {
@@ -340,7 +496,8 @@ func checkZero(value reflect.Value) error {
 }
 
 func isMarshaler(value reflect.Value) bool {
-	return implements[json.Marshaler](value) || implements[encoding.TextMarshaler](value)
+	return cached(&marshalMethods, value.Type(), marshalMethod) != "" || value.CanAddr() &&
+		cached(&marshalMethods, reflect.PointerTo(value.Type()), marshalMethod) != ""
 }
 
 func implements[T any](value reflect.Value) bool {
