@@ -1,6 +1,7 @@
 //! Three managers with a channel from each to each, stepped together.
 
 mod away;
+mod blocked_groups;
 mod moves;
 mod outages;
 mod pending_keys;
@@ -16,6 +17,7 @@ use oncue_core::definition::ChannelAttributes;
 use oncue_core::home::MovePhase;
 use oncue_core::names::ManagerName;
 use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_manager::api::GetRequest;
 use oncue_manager::contract::channel::{ChannelLink, ChannelTask, SenderRights};
 use oncue_manager::contract::home::{HomeView, MoveOrder};
@@ -23,6 +25,7 @@ use oncue_manager::contract::link::{LinkError, Reply};
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::status::Leased;
 use oncue_manager::{ApiError, ManagerConfig, ManualClock};
+use oncue_store::Store as _;
 use oncue_store::memory::MemoryStore;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -85,6 +88,19 @@ fn cancel(site: usize) -> MoveOrder {
         allow_reorder: true,
         ..to(site)
     }
+}
+
+fn write_state(rig: &Rig, namespace: &str, key: &str, value: impl Into<Bytes>) {
+    let write = StateWrite {
+        namespace: namespace.to_owned(),
+        key: key.to_owned(),
+        value: Some(value.into()),
+    };
+    let unit = Unit {
+        writes: vec![write],
+        ..Unit::default()
+    };
+    rig.memory.commit(unit).wait().unwrap();
 }
 
 fn keyed(key: &str) -> PutOptions {

@@ -3,17 +3,13 @@
 use oncue_core::code::Code;
 use oncue_core::home::MovePhase;
 use oncue_core::outcome::CallEnd;
-use oncue_core::unit_of_work::{StateWrite, Unit};
-use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::home::{HomeRequest, MoveOrder};
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::plugin::{PINNED, PluginState};
-use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::transfer::Transfer;
 use oncue_store::Store as _;
 
-use super::{A, B, C, Net, refused, to};
-use crate::channels::DEAD;
+use super::{A, B, C, Net, refused, to, write_state};
 use crate::exchanges::bind;
 use crate::rig::Rig;
 use crate::values::{name, plain, ready, retry, update};
@@ -320,16 +316,7 @@ fn a_move_waits_for_the_outputs_of_its_handler_and_is_refused_behind_a_broken_ch
 #[test]
 fn state_at_the_new_home_is_used_only_by_agreement() {
     let mut net = served();
-    let writes = vec![StateWrite {
-        namespace: "p".to_owned(),
-        key: "balance".to_owned(),
-        value: Some("old".into()),
-    }];
-    let unit = Unit {
-        writes,
-        ..Unit::default()
-    };
-    net.at[B].memory.commit(unit).wait().unwrap();
+    write_state(&net.at[B], "p", "balance", "old");
     refused(net.order(A, to(B)), "--reuse-state");
     let agreed = MoveOrder {
         reuse_state: true,
@@ -342,16 +329,7 @@ fn state_at_the_new_home_is_used_only_by_agreement() {
 fn state_that_is_first_written_during_a_move_halts_it_until_confirmed() {
     let mut net = served();
     net.order(A, to(B)).unwrap();
-    let writes = vec![StateWrite {
-        namespace: "p".to_owned(),
-        key: "balance".to_owned(),
-        value: Some("100".into()),
-    }];
-    let unit = Unit {
-        writes,
-        ..Unit::default()
-    };
-    net.at[A].memory.commit(unit).wait().unwrap();
+    write_state(&net.at[A], "p", "balance", "100");
     net.run(10);
     assert_eq!(net.phase(A), Some(MovePhase::Copying));
     let confirmed = MoveOrder {
@@ -407,88 +385,6 @@ fn a_queue_does_not_move_away_from_its_open_circuit() {
 }
 
 #[test]
-fn a_queue_does_not_move_away_from_a_dead_letter_that_blocks_a_group() {
-    let mut net = Net::new();
-    net.at[A].define("q", &[("max-message-length", "1")]);
-    let options = PutOptions {
-        group: Some("g".to_owned()),
-        ..PutOptions::default()
-    };
-    net.at[C].put_with("q", "too long", options);
-    net.finish();
-    refused(net.order(A, to(B)), "blocks a message group");
-    let (handle, all) = (net.at[A].handle.clone(), DeadLetterFilter::default());
-    net.at[A]
-        .ask(handle.dead_letters().redrive(&name(DEAD), &all))
-        .unwrap();
-    net.order(A, to(B)).unwrap();
-}
-
-/// Blocks a group of the messages that B sends to `q` at A. Returns the dead letter's id.
-fn block_outgoing_group(net: &mut Net) -> String {
-    net.at[B].define("narrow", &[("max-message-length", "1")]);
-    net.at[C].put("narrow@b", "too long");
-    net.finish();
-    // This network refuses no request, so the test writes the row that a refusal would leave.
-    let letters = net.at[B].memory.earliest(&name(DEAD), 1, 1 << 20).unwrap();
-    let id = letters[0].message.header.id;
-    let writes = vec![StateWrite {
-        namespace: "oncue/blocked-groups".to_owned(),
-        key: "/q@a/g".to_owned(),
-        value: Some(serde_json::to_vec(&[id]).unwrap().into()),
-    }];
-    let unit = Unit {
-        writes,
-        ..Unit::default()
-    };
-    net.at[B].memory.commit(unit).wait().unwrap();
-    id.to_string()
-}
-
-#[test]
-fn a_queue_does_not_move_to_a_sender_that_has_blocked_one_of_its_groups() {
-    let mut net = Net::new();
-    let id = block_outgoing_group(&mut net);
-    refused(net.order(A, to(B)), &id);
-    let (handle, all) = (net.at[B].handle.clone(), DeadLetterFilter::default());
-    net.at[B]
-        .ask(handle.dead_letters().discard(&name(DEAD), &all))
-        .unwrap();
-    net.order(A, to(B)).unwrap();
-}
-
-#[test]
-fn a_sender_keeps_the_old_home_while_a_dead_letter_blocks_one_of_its_groups() {
-    let mut net = Net::new();
-    let id = block_outgoing_group(&mut net);
-    net.order(A, to(C)).unwrap();
-    net.finish();
-    refused(net.at[B].try_define("q", &[("home", "c")]), &id);
-    net.at[B].define("q", &[("home", "a")]);
-    let (handle, all) = (net.at[B].handle.clone(), DeadLetterFilter::default());
-    net.at[B]
-        .ask(handle.dead_letters().discard(&name(DEAD), &all))
-        .unwrap();
-    net.at[B].define("q", &[("home", "c")]);
-}
-
-#[test]
-fn a_sender_keeps_the_queue_while_a_dead_letter_blocks_one_of_its_groups() {
-    let mut net = Net::new();
-    let id = block_outgoing_group(&mut net);
-    let (handle, all) = (net.at[B].handle.clone(), DeadLetterFilter::default());
-    for force in [false, true] {
-        refused(net.at[B].ask(handle.queues().delete(name("q"), force)), &id);
-    }
-    net.at[B]
-        .ask(handle.dead_letters().discard(&name(DEAD), &all))
-        .unwrap();
-    net.at[B]
-        .ask(handle.queues().delete(name("q"), false))
-        .unwrap();
-}
-
-#[test]
 fn a_third_manager_keeps_the_old_home_while_a_handler_has_an_uncommitted_put_for_it() {
     let mut net = Net::new();
     net.order(A, to(B)).unwrap();
@@ -514,15 +410,7 @@ fn a_queue_does_not_move_with_a_message_that_may_have_been_in_doubt() {
     net.at[A].put("q", "redriven");
     let store = net.at[A].memory.clone();
     let end = store.next_id().sequence.0.to_be_bytes();
-    let unit = Unit {
-        writes: vec![StateWrite {
-            namespace: "oncue/unsettled".to_owned(),
-            key: "q".to_owned(),
-            value: Some(end.to_vec().into()),
-        }],
-        ..Unit::default()
-    };
-    store.commit(unit).wait().unwrap();
+    write_state(&net.at[A], "oncue/unsettled", "q", end.to_vec());
     refused(net.order(A, to(B)), "unknown commit result");
 }
 
