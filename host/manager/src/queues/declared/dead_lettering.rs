@@ -18,6 +18,7 @@ use super::admission::recorded_own_expiry;
 use super::dead_letter_limits::branches_of;
 use super::losses::Loss;
 use super::tally::Tally;
+use super::undeliverable::may_have_lost_route;
 use super::{Admission, DeclaredQueue, Reservations};
 use crate::contract::death_history::{PUT_BY_QUEUE, has_history};
 use crate::contract::error::ApiError;
@@ -119,17 +120,21 @@ impl ManagerState {
             reservations.tallies.truncate(counted);
             return Err(crate::queues::homes::moving(&queue));
         }
+        let is_retry = declared.declaration.exchange_for_own_keys().is_some()
+            && may_have_lost_route(message.0, reason);
         if letters.is_empty() && may_be_outdated {
             reservations.tallies.truncate(counted);
             let kept = self.keep_discarded(&queue.name, message, reason, reservations);
             unit.puts.push(kept);
-        } else if letters.is_empty() && arguments.keeps_dead_letters() {
+        } else if letters.is_empty() && (is_retry || arguments.keeps_dead_letters()) {
             reservations.tallies.truncate(counted);
             reservations.note_discard(&queue.name, reason, true);
             reservations.tallies.push(Tally::Undeliverable);
             reservations.has_lost_copy = true;
-            unit.puts
-                .push(self.keep_unrouted(&queue.name, message, reason));
+            unit.puts.push(match is_retry {
+                true => self.keep_unreturned(&queue.name, message, reason),
+                false => self.keep_unrouted(&queue.name, message, reason),
+            });
         }
         unit.puts.extend(letters);
         Ok(())

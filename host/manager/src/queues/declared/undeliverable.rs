@@ -12,6 +12,18 @@ use crate::contract::original_put::FirstId;
 use crate::queues::ManagerState;
 use crate::queues::route::Route;
 
+/// Returns whether a handler or a channel put the discarded message directly on its queue.
+///
+/// Such a message may be a retry whose routing key no longer names its source. A sender keeps that
+/// key only if it sees the retry queue's arguments, which it cannot do across a channel.
+pub(super) fn may_have_lost_route(header: &Header, reason: DeathReason) -> bool {
+    let put_by = header.put_by.as_deref().unwrap_or_default();
+    // A queue that drops its oldest messages never refuses a put, so it has no bound on these.
+    reason != DeathReason::MaxLength
+        && (put_by.starts_with("process/") || put_by.starts_with("channel/"))
+        && (header.amqp.as_ref()).is_none_or(|it| it.exchange().is_empty())
+}
+
 impl ManagerState {
     /// Builds a put that saves a dead letter on the manager's dead-letter queue, because its
     /// destination `queue` is unreachable.
@@ -69,6 +81,25 @@ impl ManagerState {
             cause = reason.as_str()
         );
         self.keep_original(queue, (header, body), reason, detail)
+    }
+
+    /// Builds a put that saves a message on the manager's dead-letter queue, because the retry queue
+    /// `queue` cannot send it back. See [`may_have_lost_route`].
+    #[cold]
+    pub(super) fn keep_unreturned(
+        &self,
+        queue: &QueueName,
+        message: (&Header, &Bytes),
+        reason: DeathReason,
+    ) -> Put {
+        let detail = format!(
+            "the dead-letter exchange of queue \"{queue}\" routed this message to no queue (reason: \
+             {cause}). The message was put directly on that queue, so its routing key is the \
+             queue's name. Resend the message to the intended queue. To prevent this, declare \
+             queue \"{queue}\" with x-dead-letter-routing-key",
+            cause = reason.as_str()
+        );
+        self.keep_original(queue, message, reason, detail)
     }
 
     /// Builds a put that saves a message on the manager's dead-letter queue with its original

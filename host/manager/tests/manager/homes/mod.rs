@@ -7,6 +7,7 @@ mod outages;
 mod pending_keys;
 mod redrives;
 mod requests;
+mod retries;
 mod safeguards;
 
 use std::sync::Arc;
