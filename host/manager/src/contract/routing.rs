@@ -144,7 +144,7 @@ pub(crate) fn refusal_of_copy(
         ),
         Code::DuplicateKey => (
             "has already accepted a different message with this idempotency key",
-            "use a new key",
+            "use a new key, but if only the persistence differs, that stores a second copy",
         ),
         _ => return None,
     };

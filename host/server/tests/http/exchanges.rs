@@ -287,6 +287,7 @@ async fn a_subscriber_cannot_bind_a_queue_with_limits_or_add_them_later() {
         (json!({"put": "disabled"}), 403),
         (json!({"max-message-length": 1}), 403),
         (json!({"idempotency-window": "48h"}), 403),
+        (json!({"default-persistence": "non-persistent"}), 403),
         (json!({"description": "mine"}), 200),
     ] {
         let answer = guarded.json(app, "PATCH", "/v1/queues/own", patch).await;

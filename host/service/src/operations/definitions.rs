@@ -26,7 +26,8 @@ use crate::session::Subject::*;
 facet!(Definitions, definitions, "definitions");
 
 /// The names of the queue attributes that can cause puts to be rejected, such as `max-depth`.
-pub(super) const REFUSING_ATTRIBUTES: [&str; 5] = [
+pub(super) const REFUSING_ATTRIBUTES: [&str; 6] = [
+    "default-persistence",
     "idempotency-window",
     "max-depth",
     "max-message-length",
@@ -40,6 +41,7 @@ fn can_restrict(patch: &QueuePatch) -> bool {
     patch.max_depth.is_some()
         || patch.max_message_length.is_some()
         || patch.idempotency_window.is_some()
+        || patch.default_persistent.is_some()
         || patch.put.is_some()
         || patch.usage.is_some()
 }
