@@ -393,6 +393,7 @@ fn go_loses_no_error(kit: &Kit) {
     kit.fails("nested-time", "abc", "its JSON form lacks Name");
     kit.fails("two-marshalers", "abc", "would lose its embedded Int");
     kit.fails("decode-any", "[9007199254740993]", "would be rounded");
+    kit.fails("decode-any", "[1700000000123457000]", "would be rounded");
     kit.puts("decode-any", "[100000000000000000000]", "[1e+20]");
     kit.fails("pointer-marshaler", "abc", "has a pointer receiver");
     kit.fails("pointer-marshaler-in-map", "abc", "has a pointer receiver");

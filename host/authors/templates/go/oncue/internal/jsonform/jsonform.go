@@ -40,9 +40,8 @@ func Unmarshal(text []byte, into any) error {
 	decoder.UseNumber()
 	for token, err := decoder.Token(); err == nil; token, err = decoder.Token() {
 		if number, is := token.(json.Number); is && !strings.ContainsAny(string(number), ".eE") {
-			// Marshal writes a large float64 as an integer, which must remain readable.
 			near, _ := number.Float64()
-			if strconv.FormatFloat(near, 'f', -1, 64) != string(number) {
+			if strconv.FormatFloat(near, 'f', 0, 64) != string(number) {
 				rounded[near] = number
 			}
 		}
