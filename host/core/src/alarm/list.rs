@@ -305,11 +305,13 @@ alarms! {
          plugin promote {name} or oncue plugin rollback {name}. If the new version gets no \
          messages, its share may select none of a few groups; raise rollout.share";
     /// Within the last hour, a retried handler may have sent a request twice, received the reply to
-    /// a request with other content, or succeeded without repeating an earlier request.
+    /// a request with other content, or succeeded without repeating an earlier request. A handler
+    /// that defers after a reply raises it too, because that reply may become outdated.
     RequestInDoubt = "request-in-doubt",
         "find the messages in the host's log, and reconcile each with the service that received \
          its requests. Make the handler of queue {name} send the same persistent requests in every \
-         attempt, without timestamps or random values. This alarm clears an hour after the last \
+         attempt, without timestamps or random values. To get a new reply later, put a delayed \
+         copy of the message instead of deferring it. This alarm clears an hour after the last \
          such request";
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use oncue_core::admission::Resources;
-use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_core::outcome::{CallEnd, Failure, Outcome};
 use oncue_core::time::Millis;
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::{Edit, OriginalAction::Remove};
@@ -95,6 +95,27 @@ fn a_request_is_answered_while_its_task_waits_without_a_slot() {
         assert_eq!(rig.depth(queue), 0, "{queue}");
     }
     rig.assert_ledger_empty();
+}
+
+#[test]
+fn a_deferral_raises_an_alarm_only_after_a_reply() {
+    for is_answered in [true, false] {
+        let mut rig = two(slots(2));
+        rig.put("ask", "one");
+        let asker = rig.next_task();
+        rig.got(&asker);
+        let mut asking = asks(&asker, 1_000);
+        assert!(rig.poll(&mut asking).is_none());
+        rig.settle();
+        match is_answered {
+            true => serve(&mut rig),
+            false => rig.advance(1_000),
+        }
+        assert_eq!(rig.ask(asking).is_ok(), is_answered);
+        rig.end(&asker, CallEnd::Failed(Failure::Defer(60_000)));
+        rig.advance(2_000);
+        assert_eq!(rig.alarm("request-in-doubt").is_some(), is_answered);
+    }
 }
 
 #[test]

@@ -95,7 +95,8 @@ impl Copier {
     }
 }
 
-/// Saves a copy of a failed handler's work for debugging. Call this before the work is rolled back.
+/// Saves a copy of a failed handler's work for debugging, or checks a deferral for replies. Call
+/// this before the work is rolled back.
 ///
 /// `call` limits the copy to one handler call, given by its message and its savepoint. Pass `None`
 /// to copy the whole unit of work, for a handler that runs its own `get` loop.
@@ -106,6 +107,9 @@ pub(super) fn keep_failure(
     call: Option<(&Arc<Delivered>, &Savepoint)>,
 ) {
     let outcome = outcome(&report.end);
+    if outcome == Outcome::Deferred {
+        task.report_deferred_reply(call);
+    }
     if !outcome.is_failure() {
         return;
     }
