@@ -370,6 +370,8 @@ fn the_c_kit_does_a_handlers_usual_work() {
     );
     kit.fails("add", &"[".repeat(100_000), "at byte 129");
     kit.fails("add", "{}\0", "a zero byte");
+    kit.fails("negative-defer", "", "is negative");
+    kit.fails("negative-expiry", "", "is negative");
     let echo = format!("{}/echo", kit.web.origin());
     kit.fails("http-without-length", &echo, "set .length");
     kit.fails("http-truncated", &echo, "shorter than its Content-Length");

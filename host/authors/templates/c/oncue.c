@@ -91,10 +91,12 @@ oncue_error_t *oncue_retry(uint64_t after, const char *format, ...) {
     va_start(values, format);
     const char *reason = format_list(format, values);
     va_end(values);
-    return new_error("retry", reason, after);
+    // A negative delay has wrapped around, and means that the time has passed.
+    return new_error("retry", reason, after > INT64_MAX ? 0 : after);
 }
 
 oncue_error_t *oncue_defer(uint64_t after) {
+    if (after > INT64_MAX) return oncue_retry(0, "the time of a deferral is negative");
     return new_error("defer", "deferred", after);
 }
 
@@ -220,6 +222,9 @@ typedef struct {
 
 static oncue_error_t *lend_put(const oncue_put_t *put, put_arguments_t *lent) {
     if (put->body == NULL) return oncue_retry(0, "the body of a put is NULL; use \"\" for none");
+    if (put->expiry > INT64_MAX) {
+        return oncue_retry(0, "the expiry of a put is negative; use 0 for none");
+    }
     lent->queue = lend(put->queue);
     lent->content = (oncue_handler_types_content_t){
         .tag = ONCUE_HANDLER_TYPES_CONTENT_BYTES,
