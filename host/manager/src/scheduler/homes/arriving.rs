@@ -145,26 +145,7 @@ impl Manager {
     ) -> Staged<HomeAnswer> {
         let mut row = self.homes.row(queue);
         let Some(mut mine) = side_of(&self.shared, queue, &row, &theirs) else {
-            let home = self.shared.home_elsewhere(queue);
-            let is_from_home = home.as_ref() == Some(&theirs.other);
-            return at_once(match step {
-                // Otherwise each manager would name the other as the home.
-                MoveStep::Open if is_from_home => HomeAnswer::Refused(format!(
-                    "the move was abandoned for good. To keep the queue at \"{source}\", run \
-                     \"oncue queue move {queue} --to {source} --force\" at \"{source}\"",
-                    source = theirs.other
-                )),
-                MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
-                // Cancelling would leave the queue with two homes.
-                _ if self.cx.catalog.queues.get(queue).is_some() && !is_from_home => {
-                    let home = home.map_or(self.shared.name.clone(), |home| home.to_string());
-                    HomeAnswer::Refused(has_left(queue, &theirs.other, &home))
-                }
-                MoveStep::Cancel => HomeAnswer::Taken(row.last),
-                _ => HomeAnswer::Refused(
-                    "this move is unknown; cancel it at the source queue manager".to_owned(),
-                ),
-            });
+            return at_once(self.answer_unknown_move(queue, row, &theirs, &step));
         };
         let is_ahead = mine.parts.checked_sub(1) == Some(theirs.parts);
         let (mut work, mut home, mut answer) = (Box::<Unit>::default(), None, HomeAnswer::Done);
@@ -205,6 +186,36 @@ impl Manager {
         }
         let staged = self.stage_move(queue, row, home, now);
         with_work(staged, queue, *work).then(|_, _| Ok(answer))
+    }
+
+    /// Returns the response to a step of a move that is not in progress here.
+    fn answer_unknown_move(
+        &self,
+        queue: &QueueName,
+        row: MoveRow,
+        theirs: &Move,
+        step: &MoveStep<Box<Unit>>,
+    ) -> HomeAnswer {
+        let home = self.shared.home_elsewhere(queue);
+        let is_from_home = home.as_ref() == Some(&theirs.other);
+        match step {
+            // Otherwise each manager would name the other as the home.
+            MoveStep::Open if is_from_home => HomeAnswer::Refused(format!(
+                "the move was abandoned for good. To keep the queue at \"{source}\", run \
+                 \"oncue queue move {queue} --to {source} --force\" at \"{source}\"",
+                source = theirs.other
+            )),
+            MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
+            // Cancelling would leave the queue with two homes.
+            _ if self.cx.catalog.queues.get(queue).is_some() && !is_from_home => {
+                let home = home.map_or(self.shared.name.clone(), |home| home.to_string());
+                HomeAnswer::Refused(has_left(queue, &theirs.other, &home))
+            }
+            MoveStep::Cancel => HomeAnswer::Taken(row.last),
+            _ => HomeAnswer::Refused(
+                "this move is unknown; cancel it at the source queue manager".to_owned(),
+            ),
+        }
     }
 
     /// Stops new local puts to a queue that is moving to this manager. Reports whether all earlier
