@@ -73,9 +73,9 @@ pub enum CommitError {
     },
     /// The idempotency key was already used for a message that a repair may have lost.
     #[error(
-        "a repair may have lost the first message with idempotency key \"{key}\" in queue \
-         \"{queue}\"; check whether it is queued or was processed, and if not, send it with a new \
-         key [duplicate-key]"
+        "a forced move or a repair may have lost the first message with idempotency key \"{key}\" \
+         in queue \"{queue}\"; check whether it is queued or was processed, and if not, send it \
+         with a new key [duplicate-key]"
     )]
     KeyInDoubt { queue: QueueName, key: String },
     /// The unit of work conflicts with an earlier commit. The causes are:

@@ -14,6 +14,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Adopted, Past, Unit, UsedKey};
 
 use super::arrivals::Arrivals;
+use super::departed_keys::doubt_keys_of_departed;
 use super::handle::Homes;
 use crate::contract::channel::SenderRights;
 use crate::contract::command::Command;
@@ -158,6 +159,9 @@ impl Homes<'_> {
         queue: QueueName,
         order: MoveOrder,
     ) -> Result<HomeView, ApiError> {
+        if order.force && order.to.as_str() == self.shared.name {
+            doubt_keys_of_departed(self.shared, &queue).await?;
+        }
         let mut agreement = None;
         loop {
             let agreed = agreement.take();

@@ -6,7 +6,7 @@ use oncue_core::definition::Delivery;
 use oncue_core::home::{Move, MovePhase, Needs};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::Unit;
+use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, Unit};
 
 use super::holds::users_of;
 use super::safeguards::{unmet_precautions, would_discard};
@@ -38,6 +38,15 @@ fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
          the move could send duplicates. First stop the channel, and remove from \"{from}\" any \
          messages that \"{home}\" has already handled. Then run \"oncue queue move {queue} --to \
          {home} --force\" at \"{from}\""
+    )
+}
+
+/// Returns the error text for a cancel that cannot send back all the messages that had arrived.
+fn may_not_return(queue: &QueueName) -> String {
+    format!(
+        "the store was restored or repaired during the move, so messages that had arrived may be \
+         lost. Choose either queue manager as the queue's HOME, and run \"oncue queue move {queue} \
+         --to HOME --force\" at both"
     )
 }
 
@@ -147,9 +156,19 @@ impl Manager {
         let Some(mut mine) = side_of(&self.shared, queue, &row, &theirs) else {
             return at_once(self.answer_unknown_move(queue, row, &theirs, &step));
         };
+        let origin = self.shared.store.next_id().origin;
+        if row.current.is_none() {
+            row.origin = Some(origin);
+        }
+        let was_repaired = row.origin.is_some_and(|it| it != origin);
         let is_ahead = mine.parts.checked_sub(1) == Some(theirs.parts);
         let (mut work, mut home, mut answer) = (Box::<Unit>::default(), None, HomeAnswer::Done);
         match step {
+            MoveStep::Cancel
+                if mine.parts < theirs.parts || (was_repaired && mine.messages > 0) =>
+            {
+                return at_once(HomeAnswer::Refused(may_not_return(queue)));
+            }
             MoveStep::Cancel => {
                 (row.current, row.turn) = (None, row.turn + 1);
                 answer = HomeAnswer::Taken(row.last.clone());
@@ -175,6 +194,9 @@ impl Manager {
                 (row.current, row.last) = (Some(mine), shipped);
             }
             MoveStep::Flush => return self.flush(queue, row, mine, now),
+            MoveStep::Keys(unit) if was_repaired => {
+                work = with_doubtful_keys(unit);
+            }
             MoveStep::Keys(unit) => work = unit,
             MoveStep::Open => {
                 row = MoveRow {
@@ -253,6 +275,15 @@ impl Manager {
         };
         written.then(move |manager, _| manager.homes.flushed(&manager.shared, queue, &from))
     }
+}
+
+/// Marks the idempotency keys that `unit` adopts, so that a put with one of them is refused instead
+/// of being confirmed as the repeat of a message that may be lost.
+fn with_doubtful_keys(mut unit: Box<Unit>) -> Box<Unit> {
+    for (_, used) in unit.adopted.iter_mut().flat_map(|it| &mut it.keys) {
+        used.key.body_digest = Some(DOUBTFUL_DIGEST);
+    }
+    unit
 }
 
 /// Adds the store changes in `work` to the pending commit `staged`. Used while `queue` is being

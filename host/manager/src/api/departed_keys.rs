@@ -1,0 +1,43 @@
+//! Marks a queue's idempotency keys as doubtful before an operator forces the queue back here.
+//!
+//! The old home keeps the keys of the messages that it has moved away. If the other manager has
+//! lost those messages, the keys would confirm each resend as a repeat, and store nothing.
+
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::{Adopted, DOUBTFUL_DIGEST, Unit};
+
+use crate::contract::error::ApiError;
+use crate::contract::home::PART_KEYS;
+use crate::queues::ManagerState;
+
+/// Marks each unexpired key whose message is not on `queue`, one page at a time. Does nothing if
+/// this manager is the queue's home and has moved no message away.
+pub(super) async fn doubt_keys_of_departed(
+    shared: &ManagerState,
+    queue: &QueueName,
+) -> Result<(), ApiError> {
+    let has_sent = (shared.homes.move_of(queue)).is_some_and(|it| it.messages > 0);
+    if !has_sent && shared.home_elsewhere(queue).is_none() {
+        return Ok(());
+    }
+    let mut after = Some(String::new());
+    while let Some(cursor) = after {
+        let page = shared.store.keys(queue, &cursor, PART_KEYS)?;
+        after = page.get(PART_KEYS - 1).map(|used| used.key.key.clone());
+        let (now, mut adopted) = (shared.now(), Adopted::default());
+        for mut used in page {
+            if used.key.until > now && shared.store.find(queue, used.id)?.is_none() {
+                used.key.body_digest = Some(DOUBTFUL_DIGEST);
+                adopted.keys.push((queue.clone(), used));
+            }
+        }
+        if !adopted.keys.is_empty() {
+            let unit = Unit {
+                adopted: Some(Box::new(adopted)),
+                ..Unit::default()
+            };
+            shared.store.commit(unit).await?;
+        }
+    }
+    Ok(())
+}

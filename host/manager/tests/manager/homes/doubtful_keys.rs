@@ -1,0 +1,76 @@
+//! A put is not confirmed as the repeat of a message that a disturbed move may have lost.
+
+use oncue_core::home::PART_MESSAGES;
+use oncue_core::unit_of_work::{RecordChange, Unit};
+use oncue_manager::ApiError;
+use oncue_manager::contract::home::MoveOrder;
+use oncue_store::Store as _;
+
+use super::{A, B, Net, cancel, keyed, refused, to};
+use crate::values::request;
+
+fn put(net: &mut Net, site: usize, key: usize) -> Result<Vec<String>, ApiError> {
+    net.at[site].put_all(vec![request("q", "m", keyed(&key.to_string()))])
+}
+
+/// Returns managers of which A has moved the first batch of keyed messages to B.
+fn half_moved() -> Net {
+    let mut net = Net::new();
+    let puts = (0..=PART_MESSAGES).map(|n| request("q", "m", keyed(&n.to_string())));
+    net.at[A].put_all(puts.collect()).unwrap();
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.at[A].depth("q") == 1);
+    net
+}
+
+#[test]
+fn a_queue_that_is_forced_back_doubts_the_keys_of_the_messages_that_left() {
+    for is_finished in [false, true] {
+        let mut net = half_moved();
+        if is_finished {
+            net.finish();
+        }
+        let back = MoveOrder {
+            force: true,
+            ..to(A)
+        };
+        net.order(A, back).unwrap();
+        refused(put(&mut net, A, 0), "may have lost");
+        assert_eq!(put(&mut net, A, PART_MESSAGES).is_ok(), !is_finished);
+    }
+}
+
+/// Returns managers in the middle of a move, whose new home B has just been repaired.
+fn repaired() -> Net {
+    let mut net = half_moved();
+    net.crash(B);
+    // This store cannot be repaired, so the test changes the id that the move has recorded for it.
+    let records = net.at[B].memory.recovered().records;
+    let (kind, name, row) = records.into_iter().find(|it| it.1 == "move/q").unwrap();
+    let mut row: serde_json::Value = serde_json::from_slice(&row).unwrap();
+    assert_eq!(row["origin"], 2);
+    row["origin"] = 99.into();
+    let value = Some(serde_json::to_vec(&row).unwrap().into());
+    let unit = Unit {
+        records: vec![RecordChange { kind, name, value }],
+        ..Unit::default()
+    };
+    net.at[B].memory.commit(unit).wait().unwrap();
+    net.crash(B);
+    net
+}
+
+#[test]
+fn a_new_home_that_was_repaired_during_the_move_doubts_the_keys() {
+    let mut net = repaired();
+    net.finish();
+    refused(put(&mut net, B, 0), "may have lost");
+}
+
+#[test]
+fn a_new_home_that_was_repaired_during_the_move_refuses_a_cancel() {
+    let mut net = repaired();
+    net.order(A, cancel(A)).unwrap();
+    net.run(40);
+    assert!(net.home(A).sentence.contains("may be lost"));
+}
