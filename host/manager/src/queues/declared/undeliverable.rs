@@ -83,8 +83,8 @@ impl ManagerState {
         self.keep_original(queue, (header, body), reason, detail)
     }
 
-    /// Builds a put that saves a message on the manager's dead-letter queue, because the retry queue
-    /// `queue` cannot send it back. See [`may_have_lost_route`].
+    /// Builds a put that saves a message on the manager's dead-letter queue, because the retry
+    /// queue `queue` cannot send it back. See [`may_have_lost_route`].
     #[cold]
     pub(super) fn keep_unreturned(
         &self,
@@ -93,9 +93,9 @@ impl ManagerState {
         reason: DeathReason,
     ) -> Put {
         let detail = format!(
-            "the dead-letter exchange of queue \"{queue}\" routed this message to no queue (reason: \
-             {cause}). The message was put directly on that queue, so its routing key is the \
-             queue's name. Resend the message to the intended queue. To prevent this, declare \
+            "the dead-letter exchange of queue \"{queue}\" routed this message to no queue \
+             (reason: {cause}). The message was put directly on that queue, so its routing key is \
+             the queue's name. Resend the message to the intended queue. To prevent this, declare \
              queue \"{queue}\" with x-dead-letter-routing-key",
             cause = reason.as_str()
         );
