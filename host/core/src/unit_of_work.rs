@@ -288,6 +288,9 @@ impl IdempotencyKey {
 pub struct UsedKey {
     pub key: IdempotencyKey,
     pub id: MessageId,
+    /// Whether the key survives a restart. The key of a non-persistent message must not, or it
+    /// would discard the resend of that message.
+    pub is_durable: bool,
 }
 
 /// The attempt counts, delays and idempotency keys to import when a queue is migrated to this

@@ -360,8 +360,16 @@ impl Homes<'_> {
             consumers.note_moved_in(&state, last.header.id.sequence);
         }
         for (key, id) in cargo.keys {
+            let is_durable = !key.is_non_persistent;
             if let Some(key) = key.here(now) {
-                adopted.keys.push((queue.clone(), UsedKey { key, id }));
+                adopted.keys.push((
+                    queue.clone(),
+                    UsedKey {
+                        key,
+                        id,
+                        is_durable,
+                    },
+                ));
             }
         }
         Ok(Box::new(Unit {

@@ -189,7 +189,14 @@ impl RedrivenKeys {
         } else if message.header.persistent {
             // An adopted key is durable. If it outlived its message, a retry would be dropped.
             let (adopted, id) = (self.adopted.get_or_insert_default(), message.header.id);
-            adopted.keys.push((queue, UsedKey { key, id }));
+            adopted.keys.push((
+                queue,
+                UsedKey {
+                    key,
+                    id,
+                    is_durable: true,
+                },
+            ));
         }
         Ok(())
     }

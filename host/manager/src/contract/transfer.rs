@@ -12,7 +12,7 @@ use oncue_core::definition::limits::MAX_BATCH;
 use oncue_core::message::{DeadLetter, Header, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::IdempotencyKey;
+use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, IdempotencyKey, UsedKey};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -200,14 +200,23 @@ pub struct CarriedKey {
     key: String,
     digest: Option<[u8; 32]>,
     left: Millis,
+    /// Whether the key belongs to a non-persistent message, and must not survive a restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_non_persistent: bool,
 }
 
 impl CarriedKey {
-    pub(crate) fn new(key: IdempotencyKey, now: Timestamp) -> Self {
+    pub(crate) fn new(used: UsedKey, now: Timestamp) -> Self {
+        let mut key = used.key;
+        // The message gets a new id, so the new home cannot look up its persistence by the key.
+        if !used.is_durable && key.body_digest != Some(DOUBTFUL_DIGEST) {
+            key.mark_non_persistent();
+        }
         Self {
             left: key.until.since(now),
             digest: key.body_digest,
             key: key.key,
+            is_non_persistent: !used.is_durable,
         }
     }
 

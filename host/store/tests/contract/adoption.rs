@@ -121,7 +121,8 @@ pub fn keys_are_listed_in_pages_and_adopted(rig: &mut Rig) {
     assert!(page("").map(|used| used.id).eq([a, b]));
     assert!(page("b").map(|used| used.id).eq([c]));
     assert_eq!(page("c").len(), 0);
-    let keys = page("b").map(|used| (other.clone(), used)).collect();
+    assert!(page("").map(|used| used.is_durable).eq([true, false]));
+    let keys = page("a").map(|used| (other.clone(), used)).collect();
     let adopted = Some(Box::new(Adopted {
         keys,
         pasts: Vec::new(),
@@ -131,6 +132,8 @@ pub fn keys_are_listed_in_pages_and_adopted(rig: &mut Rig) {
         ..Unit::default()
     })
     .unwrap();
+    let adopted = rig.store().keys(&other, "", 2).unwrap();
+    assert!(adopted.iter().map(|it| it.is_durable).eq([false, true]));
     let again = rig.draft(&other).key("c", Some(1), END).try_send().unwrap();
     assert_eq!((again.id, again.repeated), (c, true));
 }

@@ -43,6 +43,7 @@ impl Model {
                 until: known.until,
             },
             id: known.stands_for.0,
+            is_durable: known.is_durable,
         });
         used.collect()
     }
@@ -59,7 +60,7 @@ impl Model {
         }
         for (queue, used) in adopted.keys {
             if self.queues.contains_key(&queue) {
-                self.remember(&queue, used.key, used.id);
+                self.remember(&queue, used);
             }
         }
     }

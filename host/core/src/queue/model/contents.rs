@@ -18,6 +18,7 @@ use crate::unit_of_work::OwnerId;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Remembered {
     pub(super) stands_for: KnownKey,
+    pub(super) is_durable: bool,
     pub(super) until: Timestamp,
 }
 

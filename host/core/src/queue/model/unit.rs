@@ -6,13 +6,13 @@ use super::contents::{Contents, Remembered};
 use super::entry::{Location, MessageEntry};
 use super::laid_out::{LaidOut, LaidPut};
 use super::{KnownKey, Model, TASK_ROWS_MAX_BYTES};
-use crate::message::{Attempts, MessageId, Sequence};
+use crate::message::{Attempts, Sequence};
 use crate::names::QueueName;
 use crate::queue::checks::{Lookup, RefusedUnit, check_unit};
 use crate::time::Timestamp;
 use crate::unit_of_work::{
-    Disposition, IdempotencyKey, KeepTasks, OwnerId, Receipt, RecordChange, RecordKind, Revision,
-    Settle, StateRead, StateWrite, TaskRow, Unit,
+    Disposition, KeepTasks, OwnerId, Receipt, RecordChange, RecordKind, Revision, Settle,
+    StateRead, StateWrite, TaskRow, Unit, UsedKey,
 };
 
 /// The in-memory store's implementation of [`Lookup`], used to validate one unit of work.
@@ -229,14 +229,24 @@ impl Model {
     fn store(&mut self, put: LaidPut) {
         let id = put.id();
         if let Some(key) = put.key {
-            self.remember(&put.queue, key, id);
+            let is_durable = put.entry.message.header.persistent;
+            self.remember(
+                &put.queue,
+                UsedKey {
+                    key,
+                    id,
+                    is_durable,
+                },
+            );
         }
         self.set_down(&put.queue, put.entry);
     }
 
-    pub(super) fn remember(&mut self, queue: &QueueName, key: IdempotencyKey, id: MessageId) {
+    pub(super) fn remember(&mut self, queue: &QueueName, used: UsedKey) {
+        let key = used.key;
         let known = Remembered {
-            stands_for: (id, key.body_digest),
+            stands_for: (used.id, key.body_digest),
+            is_durable: used.is_durable,
             until: key.until,
         };
         self.key_ends

@@ -272,9 +272,9 @@ impl Mover {
             keys.clear();
         }
         let carried = keys.into_iter();
-        let carried = carried.map(|used| (CarriedKey::new(used.key, now), used.id));
+        let carried = carried.map(|used| (used.id, CarriedKey::new(used, now)));
         let cargo = Cargo {
-            keys: carried.collect(),
+            keys: carried.map(|(id, key)| (key, id)).collect(),
             has_consumers: self.has_consumers,
             ..Cargo::default()
         };

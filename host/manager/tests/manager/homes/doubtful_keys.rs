@@ -7,7 +7,7 @@ use oncue_manager::contract::home::MoveOrder;
 use oncue_store::Store as _;
 
 use super::{A, B, Net, cancel, keyed, refused, to};
-use crate::values::request;
+use crate::values::{name, request};
 
 fn put(net: &mut Net, site: usize, key: usize) -> Result<Vec<String>, ApiError> {
     net.at[site].put_all(vec![request("q", "m", keyed(&key.to_string()))])
@@ -38,6 +38,22 @@ fn a_queue_that_is_forced_back_doubts_the_keys_of_the_messages_that_left() {
         refused(put(&mut net, A, 0), "may have lost");
         assert_eq!(put(&mut net, A, PART_MESSAGES).is_ok(), !is_finished);
     }
+}
+
+#[test]
+fn the_key_of_a_non_persistent_message_stays_non_persistent_after_a_move() {
+    let mut net = Net::new();
+    net.define("q", &[("default-persistence", "non-persistent")]);
+    put(&mut net, A, 0).unwrap();
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    assert!(!net.at[B].memory.keys(&name("q"), "", 1).unwrap()[0].is_durable);
+    put(&mut net, B, 0).expect("an identical retry");
+    let mut persistent = keyed("0");
+    persistent.persistent = Some(true);
+    let retry = net.at[B].put_all(vec![request("q", "m", persistent)]);
+    refused(retry, "persistence");
+    assert_eq!(net.at[B].depth("q"), 1);
 }
 
 /// Returns managers in the middle of a move, whose new home B has just been repaired.

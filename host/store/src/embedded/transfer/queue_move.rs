@@ -115,24 +115,25 @@ impl Index {
             let (key, record) = row?;
             let row: DedupRow = record.decode(Space::Dedup, &key)?;
             if let Some((_, text)) = layout::split_dedup(&key) {
-                found.insert(text.to_owned(), (row.id, row.digest, row.until));
+                found.insert(text.to_owned(), (row.id, row.digest, row.until, true));
             }
         }
         for ((of, text), (known, until)) in &self.non_persistent.keys {
             if *of == number && text.as_str() > after {
-                found.insert(text.clone(), (known.id, known.body_digest, *until));
+                found.insert(text.clone(), (known.id, known.body_digest, *until, false));
                 if found.len() > max {
                     found.pop_last();
                 }
             }
         }
-        let used = |(key, (id, body_digest, until))| UsedKey {
+        let used = |(key, (id, body_digest, until, is_durable))| UsedKey {
             key: IdempotencyKey {
                 key,
                 body_digest,
                 until,
             },
             id,
+            is_durable,
         };
         Ok(found.into_iter().map(used).collect())
     }
@@ -149,7 +150,7 @@ impl Batch {
     ) {
         for (queue, used) in adopted.keys {
             if let Some(number) = self.number(index, &queue) {
-                self.plan_key(number, used.key, used.id, true);
+                self.plan_key(number, used.key, used.id, used.is_durable);
             }
         }
         for (place, (put, answer)) in puts.into_iter().zip(answers).enumerate() {
