@@ -73,7 +73,7 @@ pub enum CommitError {
     },
     /// The idempotency key was already used for a message that a repair may have lost.
     #[error(
-        "a forced move or a repair may have lost the first message with idempotency key \"{key}\" \
+        "a queue move or a repair may have lost the first message with idempotency key \"{key}\" \
          in queue \"{queue}\"; check whether it is queued or was processed, and if not, send it \
          with a new key [duplicate-key]"
     )]

@@ -1,4 +1,4 @@
-//! Marks a queue's idempotency keys as doubtful before an operator forces the queue back here.
+//! Marks a queue's idempotency keys as doubtful before the queue returns to this manager.
 //!
 //! The old home keeps the keys of the messages that it has moved away. If the other manager has
 //! lost those messages, the keys would confirm each resend as a repeat, and store nothing.
@@ -26,7 +26,8 @@ pub(super) async fn doubt_keys_of_departed(
         after = page.get(PART_KEYS - 1).map(|used| used.key.key.clone());
         let (now, mut adopted) = (shared.now(), Adopted::default());
         for mut used in page {
-            if used.key.until > now && shared.store.find(queue, used.id)?.is_none() {
+            let is_trusted = used.key.until > now && used.key.body_digest != Some(DOUBTFUL_DIGEST);
+            if is_trusted && shared.store.find(queue, used.id)?.is_none() {
                 used.key.body_digest = Some(DOUBTFUL_DIGEST);
                 adopted.keys.push((queue.clone(), used));
             }

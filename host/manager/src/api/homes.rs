@@ -258,14 +258,27 @@ impl Homes<'_> {
                      \"get\" and \"browse\" on the queue"
                 )))
             }
-            HomeRequest::Check(queue, needs) => {
-                let order = |answer| HomeOrder::Check(queue, from.clone(), needs, answer);
-                self.try_ask(|answer| Command::Home(order(answer))).await
-            }
+            HomeRequest::Check(queue, needs) => self.check_arrival(from, &queue, needs).await,
             HomeRequest::Step(queue, record, step) => {
                 self.receive_step(rights, from, queue, record, step).await
             }
         }
+    }
+
+    /// Checks whether `queue` can move here from the queue manager `from`, and prepares it if so.
+    async fn check_arrival(
+        self,
+        from: &ManagerName,
+        queue: &QueueName,
+        needs: Needs,
+    ) -> Result<HomeAnswer, ApiError> {
+        let order = |answer| HomeOrder::Check(queue.clone(), from.clone(), needs, answer);
+        let answer = self.try_ask(|answer| Command::Home(order(answer))).await?;
+        // The move then replaces each key that the current home still knows.
+        if matches!(answer, HomeAnswer::Fits(_) | HomeAnswer::FitsSafely(_)) {
+            doubt_keys_of_departed(self.shared, queue).await?;
+        }
+        Ok(answer)
     }
 
     /// Applies one step of a queue's move from the queue manager `from` to this one.

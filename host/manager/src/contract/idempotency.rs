@@ -58,7 +58,7 @@ pub(crate) fn key_for(request: &PutRequest, window: u64, now: Timestamp) -> Opti
 #[cold]
 pub(crate) fn doubt_of_copy(exchange: &ExchangeName) -> (String, &'static str) {
     let problem = format!(
-        "a forced move or a repair may have lost a copy of the first message with this idempotency \
+        "a queue move or a repair may have lost a copy of the first message with this idempotency \
          key on exchange \"{exchange}\""
     );
     let fix = "check whether it is queued or was processed, and if not, send it with a new key";

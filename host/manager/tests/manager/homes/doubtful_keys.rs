@@ -41,6 +41,23 @@ fn a_queue_that_is_forced_back_doubts_the_keys_of_the_messages_that_left() {
 }
 
 #[test]
+fn a_queue_that_moves_back_doubts_only_the_keys_that_the_other_manager_has_lost() {
+    for is_deleted in [false, true] {
+        let mut net = half_moved();
+        net.finish();
+        if is_deleted {
+            let handle = net.at[B].handle.clone();
+            let deleted = net.at[B].ask(handle.queues().delete(name("q"), true));
+            deleted.unwrap();
+            net.at[B].define("q", &[("home", "b")]);
+        }
+        net.order(B, to(A)).unwrap();
+        net.finish();
+        assert_eq!(put(&mut net, A, 0).is_err(), is_deleted);
+    }
+}
+
+#[test]
 fn the_key_of_a_non_persistent_message_stays_non_persistent_after_a_move() {
     let mut net = Net::new();
     net.define("q", &[("default-persistence", "non-persistent")]);
