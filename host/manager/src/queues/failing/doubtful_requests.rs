@@ -55,9 +55,9 @@ impl DoubtfulRequests {
             let is_recent = now.since(*time) < ALARM_TIME;
             let detail = is_recent.then(|| {
                 format!(
-                    "the handler of queue \"{queue}\" was retried, and may have sent a request \
-                     twice, received the reply to a request with other content, or succeeded \
-                     without repeating a request that had taken effect"
+                    "the handler of queue \"{queue}\" was retried or deferred, and may have sent a \
+                     request twice, received an outdated reply or the reply to a request with \
+                     other content, or succeeded without repeating a request that had taken effect"
                 )
             });
             alarms.push((queue.clone(), detail));
