@@ -311,13 +311,30 @@ impl LossScan<'_> {
         Some(format.origin)
     }
 
-    /// Returns the queues that may have lost a message. `None` stands for an unknown queue.
-    fn queues_with_losses(&self) -> BTreeSet<Option<QueueNo>> {
-        let messages = self.losses.messages.iter();
-        messages
-            .filter(|(sequence, _)| self.outcomes[*sequence] != Outcome::Removed)
-            .map(|(_, queue)| *queue)
-            .collect()
+    /// Returns whether `id` was issued by this store, and not by a moved queue's old home.
+    fn is_own_id(&self, id: MessageId, own_origin: Option<u32>) -> bool {
+        match self.origins.id(id.sequence.0) {
+            Some(known) => known == id,
+            None => self.outcomes.contains_key(&id.sequence.0) || own_origin == Some(id.origin),
+        }
+    }
+
+    /// Returns whether a message may be lost to which no idempotency key refers.
+    ///
+    /// Such a message may be a copy that a queue move, a dead-letter exchange or a resend gave a
+    /// new id. Its key then still holds the first id, and may belong to any queue.
+    fn has_loss_without_key(&self) -> Result<bool, StoreError> {
+        let lost = self.outcomes.iter().filter(|it| *it.1 != Outcome::Removed);
+        let mut without_key = BTreeSet::from_iter(lost.map(|(sequence, _)| *sequence));
+        let own_origin = self.own_origin();
+        let visit = |_: &[u8], row: DedupRow| {
+            if self.is_own_id(row.id, own_origin) {
+                without_key.remove(&row.id.sequence.0);
+            }
+        };
+        let keys = scan::tagged(layout::DEDUP_KEY);
+        scan::scan_rows(self.engine, &self.view, Space::Dedup, keys, visit)?;
+        Ok(!without_key.is_empty())
     }
 
     fn list_messages(&self, groups: &BTreeMap<u64, String>) -> Vec<String> {
@@ -343,7 +360,8 @@ impl LossScan<'_> {
 
     fn find_keys(&mut self, has_doubts: bool) -> Result<Vec<String>, StoreError> {
         let (mut entries, mut dropped, mut next_queue) = (Vec::new(), Vec::new(), 0);
-        let (own_origin, affected) = (self.own_origin(), self.queues_with_losses());
+        let own_origin = self.own_origin();
+        let has_copy_loss = self.has_loss_without_key()?;
         let mut marks = Vec::new();
         let visit = |key: &[u8], row: DedupRow| {
             let Some(number) = layout::tagged_queue(key) else {
@@ -352,25 +370,18 @@ impl LossScan<'_> {
             next_queue = next_queue.max(number + 1);
             let (id, sequence) = (row.id, row.id.sequence.0);
             let outcome = self.outcomes.get(&sequence);
-            let is_ours = match self.origins.id(sequence) {
-                Some(known) => known == id,
-                None => outcome.is_some() || own_origin == Some(id.origin),
-            };
+            let is_ours = self.is_own_id(id, own_origin);
             if is_ours && self.intact.binary_search(&sequence).is_ok() {
                 return;
             }
-            // A key that arrived with a moved queue holds the id that its message had at the old
-            // home. That id matches no message here, so any lost message may be the key's.
-            let may_be_lost = has_doubts
-                || (!is_ours && (affected.contains(&Some(number)) || affected.contains(&None)));
             let kind = match outcome.filter(|_| is_ours) {
                 Some(Outcome::Lost) => {
                     dropped.push(key.to_vec());
                     DROPPED_KEY
                 }
-                Some(Outcome::Removed) => return,
-                None if !may_be_lost => return,
-                Some(Outcome::Doubtful) | None => {
+                Some(Outcome::Removed) if !has_copy_loss => return,
+                None if !has_doubts && !has_copy_loss => return,
+                _ => {
                     marks.extend(doubtful_keys::mark(key, row));
                     DOUBTFUL_KEY
                 }

@@ -96,19 +96,20 @@ fn a_repair_lists_lost_messages_and_drops_only_their_keys() {
 }
 
 #[test]
-fn moved_keys_are_doubtful_if_their_queue_has_lost_a_message() {
+fn the_keys_of_absent_messages_are_doubtful_if_a_message_without_a_key_is_lost() {
     let (mut rig, home) = Embedded::rig(options());
-    let queues = [rig.define("q"), rig.define("sound")];
-    let (q, other) = (queue("q"), rig.define("other"));
-    rig.draft(&other).key("moved", None, END).send();
-    let mut used = rig.store().keys(&other, "", 1).unwrap().remove(0);
-    used.id.origin ^= 1;
-    let id = used.id;
+    let (q, other) = (rig.define("q"), rig.define("other"));
+    let copied = rig.draft(&other).key("copied", None, END).send();
+    rig.take_and(&other, crate::rig::remove());
+    rig.draft(&other).key("intact", None, END).send();
+    let mut used = rig.store().keys(&other, "d", 1).unwrap().remove(0);
+    (used.key.key, used.id.origin) = ("moved".to_owned(), used.id.origin ^ 1);
+    let moved = used.id;
     let unit = Unit {
         puts: vec![rig.draft(&q).body(vec![b'x'; 20_000]).into_put()],
         adopted: Some(Box::new(Adopted {
             pasts: Vec::new(),
-            keys: queues.map(|name| (name, used.clone())).to_vec(),
+            keys: vec![(q, used)],
         })),
         ..Unit::default()
     };
@@ -118,8 +119,13 @@ fn moved_keys_are_doubtful_if_their_queue_has_lost_a_message() {
     flip(&first_file(&home, "body/blobs"), 300);
     assert!(has_key(&try_open(&home, true).unwrap(), "moved"));
     let list = read(&home, "lost.txt");
-    let entry = format!("doubtful-key id={id} queue=q key=\"moved\"\n");
-    assert!(list.contains(&entry) && !list.contains("sound"), "{list}");
+    for entry in [
+        format!("doubtful-key id={moved} queue=q key=\"moved\"\n"),
+        format!("doubtful-key id={copied} queue=other key=\"copied\"\n"),
+    ] {
+        assert!(list.contains(&entry), "{list}");
+    }
+    assert!(!list.contains("intact"), "{list}");
 }
 
 /// Returns a unit of work that stores the queue manager's row of the given `kind` about `id`.
