@@ -8,7 +8,7 @@ use oncue_core::message::Sequence;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::process_table::ComponentState;
 use oncue_core::queue_table::QueueEntry;
-use oncue_core::time::{Millis, Timestamp};
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
 use super::MAX_MOVES;
@@ -24,10 +24,6 @@ use crate::scheduler::consumed::consumed_row;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::staged::{Staged, at_once};
 use crate::scheduler::targets::Targets;
-
-/// How late a scheduled run may be when a move is ordered, in milliseconds. A frequent schedule
-/// often has a run that is just being put, and the move waits for that run.
-const RUN_GRACE: Millis = 5_000;
 
 impl Manager {
     /// Validates an operator's request to move a queue to another manager, and prepares the commit
@@ -82,7 +78,7 @@ impl Manager {
             Some(it) => return Err(already_moving(queue, &it.other)),
             None => {
                 self.shared.check_confirmed(queue)?;
-                check_no_overdue_run(&self.shared, &self.schedules, entry, RUN_GRACE)?;
+                check_no_overdue_run(&self.shared, &self.schedules, entry)?;
                 let needs = needs_of(&self.cx.catalog, &self.targets, entry, &order)?;
                 let Some(Agreement { turn, safeguards }) = agreement else {
                     return Ok(at_once(Some(needs)));

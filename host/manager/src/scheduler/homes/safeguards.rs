@@ -19,7 +19,7 @@ use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::schedule::on_clocks_of;
-use oncue_core::time::{Millis, Timestamp};
+use oncue_core::time::Timestamp;
 use oncue_core::trigger::gate::Control;
 use oncue_store::{MessageState, StoreError};
 
@@ -112,7 +112,7 @@ impl HomeTable {
         // The destination suspends its schedule before the switchover begins, so it makes up for a
         // run that falls due during the switchover.
         if record.phase != MovePhase::Switching {
-            check_no_overdue_run(&cx.shared, schedules, entry, 0)?;
+            check_no_overdue_run(&cx.shared, schedules, entry)?;
         }
         if record.parts > 0 {
             return Ok(None);
@@ -335,18 +335,17 @@ fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<()
     Err(refused(queue, why))
 }
 
-/// Fails if the queue's schedule has a run that has been due for at least `grace` milliseconds but
-/// has not been put. The destination might never make that run.
+/// Fails if the queue's schedule has a run that is due but has not been put. A schedule's progress
+/// does not move with its queue, so the destination might never make that run.
 pub(super) fn check_no_overdue_run(
     shared: &ManagerState,
     schedules: &Schedules,
     entry: &QueueEntry,
-    grace: Millis,
 ) -> Result<(), ApiError> {
     let queue = &entry.name;
     // Searching from the epoch finds the first run that is not complete, even if it is in the past.
     let first = schedules.next(queue, Timestamp(0));
-    let overdue = first.filter(|first| first.after(grace) <= shared.wall());
+    let overdue = first.filter(|first| *first <= shared.wall());
     let (Some(first), Some(schedule)) = (overdue, &entry.attributes.schedule) else {
         return Ok(());
     };

@@ -156,7 +156,7 @@ fn a_move_is_refused_while_the_new_home_lacks_a_binding_that_the_handler_publish
 
 #[test]
 fn a_queue_does_not_move_away_from_an_overdue_scheduled_run() {
-    for (is_under_way, lateness) in [(false, 5_000), (true, 0)] {
+    for is_under_way in [false, true] {
         let mut net = Net::new();
         net.define("q", &[("schedule", "0 * * * *")]);
         pause(&mut net.at[A], true);
@@ -164,7 +164,7 @@ fn a_queue_does_not_move_away_from_an_overdue_scheduled_run() {
         if is_under_way {
             net.order(A, to(B)).expect("no run is due yet");
         }
-        net.at[A].advance(3_600_000 + lateness);
+        net.at[A].advance(3_600_000);
         if is_under_way {
             net.run(10);
             assert_eq!(net.phase(A), Some(MovePhase::Copying));
@@ -179,18 +179,6 @@ fn a_queue_does_not_move_away_from_an_overdue_scheduled_run() {
         net.finish();
         assert_eq!(net.at[B].bodies("q").len(), 1);
     }
-}
-
-#[test]
-fn a_move_begins_although_a_run_has_just_fallen_due_and_waits_for_it() {
-    let mut net = Net::new();
-    net.define("q", &[("schedule", "0 * * * *")]);
-    pause(&mut net.at[A], true);
-    pause(&mut net.at[B], true);
-    net.at[A].advance(3_600_000);
-    net.order(A, to(B)).unwrap();
-    net.run(10);
-    assert_eq!(net.phase(A), Some(MovePhase::Copying));
 }
 
 #[test]
