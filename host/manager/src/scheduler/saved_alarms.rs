@@ -51,6 +51,7 @@ impl Manager {
         self.dead_letters.check(cx, now);
         check_clock_alarm(cx, now);
         self.channels.sweep(cx);
+        self.homes.sweep(cx, now);
         self.schedules.check_alarms(cx, now);
         self.targets.sweep(cx, now);
     }

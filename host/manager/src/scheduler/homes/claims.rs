@@ -42,6 +42,9 @@ pub(super) struct Claims {
     disputed: BTreeMap<ManagerName, BTreeSet<QueueName>>,
     /// The queue managers that have answered a queue ownership check since this host started.
     responded: BTreeSet<ManagerName>,
+    /// The queues whose home was disputed before this host restarted, and has not been confirmed
+    /// since.
+    pub(super) inherited: BTreeSet<QueueName>,
 }
 
 impl Claims {
@@ -113,6 +116,32 @@ impl HomeTable {
     fn given_to(&self, shared: &ManagerState, queue: &QueueName) -> Option<ManagerName> {
         let has_ended = self.rows.get(queue)?.current.is_none();
         shared.home_elsewhere(queue).filter(|_| has_ended)
+    }
+
+    /// Keeps the alarms about disputes from before a restart raised until every other manager has
+    /// responded. The disputes themselves are not stored.
+    pub(super) fn check_inherited_disputes(&mut self, cx: &mut Context, now: Timestamp) {
+        let claims = &mut self.claims;
+        for queue in Vec::from_iter(cx.alarms.previous_queues(Alarm::HomeDisputed)) {
+            let text = format!(
+                "the home of queue \"{queue}\" was in dispute before this host restarted, and the \
+                 other queue managers have not all confirmed it since; see \"oncue channel list\""
+            );
+            cx.set_queue_alarm(&queue, Alarm::HomeDisputed, Some(text), now);
+            claims.inherited.insert(queue);
+        }
+        if claims.inherited.is_empty() {
+            return;
+        }
+        claims.check_soon(now);
+        if claims.silent_manager(&cx.shared).is_some() {
+            return;
+        }
+        for queue in std::mem::take(&mut claims.inherited) {
+            if !claims.is_disputed(&queue) && cx.shared.check_confirmed(&queue).is_ok() {
+                cx.set_queue_alarm(&queue, Alarm::HomeDisputed, None, now);
+            }
+        }
     }
 
     pub(super) fn compare_claims(&mut self, cx: &mut Context, now: Timestamp) {

@@ -88,6 +88,11 @@ impl Manager {
 
     pub(super) fn install_move(&mut self, queue: &QueueName, new: MoveRow, now: Timestamp) {
         self.install_hold(queue, new.is_unconfirmed, now);
+        if self.homes.claims.inherited.remove(queue) && !new.is_unconfirmed {
+            // An operator has chosen a home, and the next comparison checks that choice.
+            self.cx
+                .set_queue_alarm(queue, Alarm::HomeDisputed, None, now);
+        }
         let current = new.current.clone();
         note_shipment(&self.shared, queue, new.shipped_to.clone());
         self.homes.rows.insert(queue.clone(), new);

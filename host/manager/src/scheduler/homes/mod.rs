@@ -12,6 +12,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use serde::{Deserialize, Serialize};
 
+use super::alarms::Subject;
 use super::context::Context;
 use super::rows::delete_row;
 use crate::contract::home::Shipped;
@@ -148,12 +149,16 @@ impl HomeTable {
         if !cx.shared.homes.is_used() || cx.catalog.host.draining {
             return;
         }
+        self.check_inherited_disputes(cx, now);
         self.compare_claims(cx, now);
         self.check_unconfirmed(cx, now);
         let moves = cx.shared.homes.moves.read().clone();
         for (queue, moving) in moves {
             let state = cx.shared.queue_state(&queue);
-            let state = state.filter(|_| now.since(moving.since) >= STALLED);
+            // A restart resets the timer, but only a step of the move clears the alarm.
+            let key = (Subject::Queue(queue.clone()), Alarm::MoveStalled);
+            let was_stalled = cx.alarms.is_listed(&key) || cx.alarms.was_raised(&queue, key.1);
+            let state = state.filter(|_| was_stalled || now.since(moving.since) >= STALLED);
             let view = state.map(|state| cx.shared.home_view(&state));
             let text = view.map(|view| format!("queue \"{queue}\" is stalled: {}", view.sentence));
             cx.set_queue_alarm(&queue, Alarm::MoveStalled, text, now);

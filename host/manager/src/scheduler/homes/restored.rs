@@ -101,7 +101,7 @@ impl HomeTable {
             return;
         }
         let silent = self.claims.silent_manager(&cx.shared);
-        let cause = silent.map(|it| format!("queue manager \"{it}\" has not responded, so "));
+        let cause = silent.map(|it| format!("queue manager \"{it}\" has not responded, and "));
         let cause = cause.unwrap_or_default();
         for queue in queues.iter().filter(|it| !self.claims.is_disputed(it)) {
             let text = format!("{cause}{}", unconfirmed(queue).message);

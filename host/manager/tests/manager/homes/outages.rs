@@ -126,6 +126,32 @@ fn a_dispute_stays_raised_while_the_other_home_cannot_be_asked() {
     });
 }
 
+#[test]
+fn the_alarms_of_homes_last_across_a_restart_until_their_cause_ends() {
+    for alarm in ["move-stalled", "home-disputed"] {
+        let mut net = Net::new();
+        if alarm == "move-stalled" {
+            net.order(A, to(B)).unwrap();
+            net.cut = Some((A, B));
+        } else {
+            force_home(&mut net, B, B);
+        }
+        net.run(125);
+        net.cut = Some((A, B));
+        net.crash(A);
+        for _ in 0..3 {
+            assert!(net.at[A].alarm(alarm).is_some(), "{alarm}");
+            net.run(25);
+        }
+        if alarm == "home-disputed" {
+            force_home(&mut net, B, A);
+        }
+        net.cut = None;
+        net.run(45);
+        assert!(net.at[A].alarm(alarm).is_none(), "{alarm}");
+    }
+}
+
 /// Restarts A with the record that a restore leaves in a store.
 fn restore_a(net: &mut Net) {
     restart_a_with(net, RESTORED_ROW);
