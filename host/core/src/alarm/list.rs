@@ -306,7 +306,7 @@ alarms! {
          messages, its share may select none of a few groups; raise rollout.share";
     /// Within the last hour, a retried handler may have sent a request twice, received the reply to
     /// a request with other content, or succeeded without repeating an earlier request. A handler
-    /// that defers after a reply raises it too, because that reply may become outdated.
+    /// that defers after a request raises it too, and so does the expiry of its message.
     RequestInDoubt = "request-in-doubt",
         "find the messages in the host's log, and reconcile each with the service that received \
          its requests. Make the handler of queue {name} send the same persistent requests in every \

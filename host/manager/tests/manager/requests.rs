@@ -98,7 +98,7 @@ fn a_request_is_answered_while_its_task_waits_without_a_slot() {
 }
 
 #[test]
-fn a_deferral_raises_an_alarm_only_after_a_reply() {
+fn a_deferral_after_a_request_raises_an_alarm() {
     for is_answered in [true, false] {
         let mut rig = two(slots(2));
         rig.put("ask", "one");
@@ -114,7 +114,33 @@ fn a_deferral_raises_an_alarm_only_after_a_reply() {
         assert_eq!(rig.ask(asking).is_ok(), is_answered);
         rig.end(&asker, CallEnd::Failed(Failure::Defer(60_000)));
         rig.advance(2_000);
-        assert_eq!(rig.alarm("request-in-doubt").is_some(), is_answered);
+        assert!(rig.alarm("request-in-doubt").is_some());
+    }
+}
+
+#[test]
+fn an_expiry_raises_an_alarm_only_after_a_request() {
+    for has_asked in [true, false] {
+        let mut rig = two(slots(2));
+        let options = PutOptions {
+            expiry: Some(5_000),
+            ..PutOptions::default()
+        };
+        rig.put_with("ask", "one", options);
+        let asker = rig.next_task();
+        rig.got(&asker);
+        if has_asked {
+            let mut asking = asks(&asker, 1_000);
+            assert!(rig.poll(&mut asking).is_none());
+            rig.settle();
+            serve(&mut rig);
+            rig.ask(asking).unwrap();
+        }
+        let (reason, after) = ("the ledger is down".to_owned(), Some(60_000));
+        rig.end(&asker, CallEnd::Failed(Failure::Retry { reason, after }));
+        (0..4).for_each(|_| rig.advance(2_000));
+        assert_eq!(rig.depth("ask"), 0);
+        assert_eq!(rig.alarm("request-in-doubt").is_some(), has_asked);
     }
 }
 

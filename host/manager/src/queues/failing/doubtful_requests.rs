@@ -57,7 +57,7 @@ impl DoubtfulRequests {
                 format!(
                     "the handler of queue \"{queue}\" was retried or deferred, and may have sent a \
                      request twice, received an outdated reply or the reply to a request with \
-                     other content, or succeeded without repeating a request that had taken effect"
+                     other content, or left a request that had taken effect without a commit"
                 )
             });
             alarms.push((queue.clone(), detail));

@@ -95,7 +95,7 @@ impl Copier {
     }
 }
 
-/// Saves a copy of a failed handler's work for debugging, or checks a deferral for replies. Call
+/// Saves a copy of a failed handler's work for debugging, or checks a deferral for requests. Call
 /// this before the work is rolled back.
 ///
 /// `call` limits the copy to one handler call, given by its message and its savepoint. Pass `None`
@@ -108,7 +108,7 @@ pub(super) fn keep_failure(
 ) {
     let outcome = outcome(&report.end);
     if outcome == Outcome::Deferred {
-        task.report_deferred_reply(call);
+        task.report_deferred_request(call.map(|(it, _)| it.message.header.id));
     }
     if !outcome.is_failure() {
         return;

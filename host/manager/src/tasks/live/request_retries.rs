@@ -1,6 +1,5 @@
 //! Finds the earlier request that a retried handler repeats, and reports any difference.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use oncue_core::message::MessageId;
@@ -11,8 +10,7 @@ use oncue_store::{KnownKey, StoreError};
 use super::request_keys::{self, Requester, ShortHash, handler_digest};
 use super::session::LiveSession;
 use crate::contract::port::PortError;
-use crate::contract::task::Delivered;
-use crate::tasks::open_unit::{OpenUnit, Savepoint};
+use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::request_marks::RequestMark;
 use crate::tasks::request_positions::{RequestPositions, SentRequest};
 use crate::tasks::task::Task;
@@ -143,23 +141,22 @@ impl Task {
         self.note_doubt(input, problem);
     }
 
-    /// Reports a handler that deferred its message after it had received a reply. The next delivery
-    /// gets that reply again, but the handler may be waiting for a newer one.
+    /// Reports a handler that deferred its message after it had sent a request. The next delivery
+    /// gets the reply to that request, but the handler may be waiting for a newer one.
     ///
-    /// `call` is the deferred call, or `None` if the handler deferred its whole unit of work.
+    /// `call` is the deferred call's message, or `None` if the handler deferred its whole unit of
+    /// work.
     #[cold]
-    pub(super) fn report_deferred_reply(&self, call: Option<(&Arc<Delivered>, &Savepoint)>) {
+    pub(super) fn report_deferred_request(&self, call: Option<MessageId>) {
         let unit = self.unit.lock();
-        let taken = call.map_or(&unit.taken[..], |(_, savepoint)| unit.since(savepoint).0);
-        let first = taken.iter().find(|it| !it.is_reply).map(|it| &it.delivered);
-        let input = call.map(|(delivered, _)| delivered).or(first);
-        let input = input.filter(|_| taken.iter().any(|it| it.is_reply));
-        let Some(input) = input.map(|it| it.message.header.id) else {
+        let requesters = unit.taken.iter().filter(|it| it.accepted_requests > 0);
+        let mut ids = requesters.map(|it| it.delivered.message.header.id);
+        let Some(input) = ids.find(|id| call.is_none_or(|it| it == *id)) else {
             return;
         };
         drop(unit);
-        let problem = "the handler deferred the message after a reply, and will get the same reply \
-            again";
+        let problem = "the handler deferred the message after a request, and will get the reply to \
+            that request however old it is";
         tracing::warn!(
             process = %self.spec.process,
             "message {input}: {problem}. For a new reply, put a delayed copy instead of deferring"
