@@ -94,8 +94,23 @@ def _checked_values(value: Any) -> list[Any]:
     return [getattr(value, name) for name in names]
 
 
+def _check_container(value: dict[Any, Any] | list[Any] | tuple[Any, ...]) -> None:
+    """Refuses a subclass that keeps its items where the encoder does not look for them."""
+    if isinstance(value, dict):
+        # The encoder calls `items` only if the underlying dict is not empty.
+        is_lost = dict.__len__(value) == 0 and any(True for _ in value.items())
+    else:
+        stored = list.__len__(value) if isinstance(value, list) else tuple.__len__(value)
+        is_lost = stored != len(value)
+    if is_lost:
+        raise TypeError(
+            f"a {type(value).__name__} keeps its items outside the built-in type that it inherits "
+            "from, so JSON would leave them out; convert it to a plain dict or list first"
+        )
+
+
 def _check_dataclasses(root: object) -> None:
-    """Refuses a value that is or contains a dataclass whose data would be left out."""
+    """Refuses a value that is or contains a dataclass or container whose data would be left out."""
     pending = [root]
     while pending:
         value = pending.pop()
@@ -104,6 +119,8 @@ def _check_dataclasses(root: object) -> None:
         if type(value) not in (dict, list) and dataclasses.is_dataclass(type(value)):
             pending += _checked_values(value)
         elif isinstance(value, (dict, list, tuple)):
+            if type(value) not in (dict, list, tuple):
+                _check_container(value)
             pending += value.values() if isinstance(value, dict) else value
 
 
