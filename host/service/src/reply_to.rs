@@ -4,8 +4,10 @@
 //! and AMQP clients need no grant to reply. That does not apply to a caller that can look it up.
 
 use oncue_access::identity::Right;
+use oncue_core::amqp::Publication;
 use oncue_core::definition::Pattern;
 use oncue_core::names::QueueName;
+use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::status::VisibleQueues;
 
 use crate::error::Result;
@@ -21,9 +23,9 @@ impl Session {
         // Reply queues have random names, so a client that knows the name is normally entitled to
         // use it. The `put` right is needed only if the client could have found the name by listing
         // queues or browsing messages.
-        if !address.is_server_named() {
+        let Some(address) = &address.private_reply_queue() else {
             return Ok(());
-        }
+        };
         let (handle, local) = (self.handle(), address.local());
         let is_here = address
             .manager()
@@ -42,6 +44,14 @@ impl Session {
             return Ok(());
         }
         self.require(Right::Put, &local)
+    }
+
+    /// Applies [`Self::check_reply_to`] to both addresses of an imported or resent message. An AMQP
+    /// consumer gets the one in the message's AMQP properties, which may differ from the other.
+    pub(crate) fn check_reply_addresses(&self, options: &PutOptions) -> Result<()> {
+        let in_properties = options.amqp.as_ref().and_then(Publication::reply_address);
+        let mut addresses = options.reply_to.iter().chain(&in_properties);
+        addresses.try_for_each(|address| self.check_reply_to(address))
     }
 
     /// Returns a filter that accepts the reply-to addresses that this session's client may use. The

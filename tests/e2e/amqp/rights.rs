@@ -167,6 +167,43 @@ fn a_token_that_can_only_look_up_a_direct_reply_address_cannot_reply() {
 }
 
 #[test]
+fn an_import_cannot_name_another_clients_reply_queue_in_its_amqp_properties() {
+    use oncue_core::amqp::{Properties, Publication};
+
+    let dirs = Dirs::new();
+    let caller = token(&dirs, &["caller", "--role", "application", "--put", "rpc"]);
+    let grants = "tester --role application --define own --put own --operate own --browse *";
+    let tester = token(&dirs, &Vec::from_iter(grants.split(' ')));
+    let (host, address) = start(&dirs, &[]);
+    let caller = &mut Client::login(&address, "", &caller).expect("a login");
+    let replies = caller.declare("", Kind::Exclusive).expect("a queue").name;
+    let owner = &mut Client::login(&address, "", &tester).expect("a login");
+    owner.declare("own", Kind::Durable).expect("a queue");
+    let bearer = format!("Bearer {tester}");
+    let headers = [
+        ("authorization", bearer.as_str()),
+        ("content-type", "application/json"),
+    ];
+    let with_exchange = format!("/{replies}");
+    for (reply_to, status) in [(&*replies, 403), (&with_exchange, 403), ("mine", 200)] {
+        let properties = Properties {
+            reply_to: Some(reply_to.as_bytes()),
+            ..Properties::default()
+        };
+        let route = Publication::routed("", "own").expect("a route");
+        let letter = serde_json::json!({
+            "id": "1".repeat(24),
+            "body": "forged",
+            "amqp": route.with_properties(&properties).to_text(),
+            "dead-letter": {"reason": "rejected", "queue": "own"},
+        });
+        let body = serde_json::json!({"messages": [letter]}).to_string();
+        let sent = host.request("POST", "/v1/queues/own/import", &headers, body.as_bytes());
+        sent.expect("a response").expect(status);
+    }
+}
+
+#[test]
 fn a_manager_suffix_does_not_let_define_read_dead_letters() {
     let dirs = Dirs::new();
     let grants = "setup --role application --define pay --put * --get mine";

@@ -174,6 +174,12 @@ pub fn correlation_bytes(text: &str) -> Cow<'_, [u8]> {
 }
 
 impl Publication {
+    /// Returns the queue that the property `reply-to` names, if any.
+    #[must_use]
+    pub fn reply_address(&self) -> Option<QueueName> {
+        QueueName::from_amqp_address(str::from_utf8(self.properties().reply_to?).ok()?)
+    }
+
     /// Returns this AMQP metadata as the name-value properties that handlers and HTTP clients see.
     /// See [`text_properties`].
     #[must_use]

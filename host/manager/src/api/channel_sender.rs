@@ -125,12 +125,15 @@ impl ChannelSender<'_> {
     pub(super) fn check_reply_to(&self, put: &Put) -> Result<(), ApiError> {
         // Only server-named AMQP queues are private in this way. A sender may always name its own
         // queues.
-        let is_refused = |address: &&QueueName| {
-            address.is_server_named()
-                && address.manager().as_ref() != Some(self.from)
+        let is_refused = |address: &QueueName| {
+            address.manager().as_ref() != Some(self.from)
                 && !self.rights.reply_addresses.has(address)
         };
-        let Some(address) = put.header.reply_to.as_ref().filter(is_refused) else {
+        // An AMQP consumer gets the address in the AMQP properties, which may differ.
+        let in_properties = (put.header.amqp.as_ref()).and_then(Publication::reply_address);
+        let addresses = put.header.reply_to.iter().chain(&in_properties);
+        let mut private = addresses.filter_map(QueueName::private_reply_queue);
+        let Some(address) = private.find(is_refused) else {
             return Ok(());
         };
         let why = format!(

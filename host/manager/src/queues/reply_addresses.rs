@@ -15,7 +15,7 @@ impl ManagerState {
     pub(crate) fn qualify_reply_address(&self, header: &mut Header) {
         // The sender must do this, because the receiver does not know which queues exist here.
         if let Some(publication) = &mut header.amqp
-            && let Some(queue) = reply_address(publication)
+            && let Some(queue) = publication.reply_address()
             && !queue.is_remote()
             && self.may_exist(&queue)
             && let Ok(address) = QueueName::new(&format!("{queue}@{own}", own = self.name))
@@ -33,14 +33,12 @@ pub(crate) fn localize_reply_address(options: &mut PutOptions) {
     // Permissions are checked only for `options.reply_to`. A server-generated name that was left
     // unchanged could therefore reach a queue without a check.
     if let (Some(publication), Some(address)) = (&mut options.amqp, &options.reply_to)
-        && reply_address(publication).is_some_and(|it| it.is_remote() || it.is_server_named())
+        && publication
+            .reply_address()
+            .is_some_and(|it| it.is_remote() || it.is_server_named())
     {
         set_reply_address(publication, address);
     }
-}
-
-fn reply_address(publication: &Publication) -> Option<QueueName> {
-    QueueName::from_amqp_address(str::from_utf8(publication.properties().reply_to?).ok()?)
 }
 
 fn set_reply_address(publication: &mut Publication, queue: &QueueName) {

@@ -196,9 +196,7 @@ impl DeadLetters<'_> {
                         self.messages().check_routing_keys(publication, to)?;
                     }
                 }
-                if let Some(address) = &letter.options.reply_to {
-                    self.check_reply_to(address)?;
-                }
+                self.check_reply_addresses(&letter.options)?;
             }
             // A grant of `*` is not enough, because it excludes the reserved queues.
             let browsable = match self.identity().role.gives(Right::Browse) {

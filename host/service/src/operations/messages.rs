@@ -460,7 +460,7 @@ impl Messages<'_> {
         {
             self.check_routing_keys(publication, &copy.queue)?;
         }
-        self.check_reply_to_of(&copy)?;
+        self.check_reply_addresses(&copy.options)?;
         if let Some(key) = &copy.options.idempotency_key {
             self.check_key_reuse_here(&copy, key)?;
         }

@@ -117,6 +117,19 @@ fn a_sender_needs_a_right_for_a_reply_address_that_is_not_its_own() {
 }
 
 #[test]
+fn a_sender_cannot_hide_a_reply_address_in_the_amqp_properties() {
+    for address in ["amq.remote.amq.gen-b@berlin", "/amq.gen-b"] {
+        let (mut paris, mut berlin) = pair();
+        berlin.rights.reply_addresses = VisibleQueues::by(|_| false);
+        let mut asking = published(Some(address));
+        asking.reply_to = None;
+        paris.rig.put_with("orders@berlin", "forged", asking);
+        paris.send_to(&mut berlin);
+        assert_eq!(berlin.rig.bodies(DEAD), ["forged"], "{address}");
+    }
+}
+
+#[test]
 fn an_amqp_reply_address_names_the_same_queue_after_a_channel() {
     for (sent, received) in [
         ("callback", "amq.remote.callback@paris"),
