@@ -89,13 +89,16 @@ impl Outcome {
     /// Parses one line of `lost.txt`, in which a repair lists the messages that it could not read.
     /// Returns the message's sequence number and the repair's verdict.
     fn parse(entry: &str) -> Option<(u64, Self)> {
-        let mut words = entry.split(' ');
-        let (kind, id) = (words.next()?, words.next()?);
-        let all = [Self::Lost, Self::Doubtful, Self::Removed];
-        let outcome = all.into_iter().find(|it| it.kind() == kind)?;
-        let digits = id.get(id.len().checked_sub(16)?..)?;
-        Some((u64::from_str_radix(digits, 16).ok()?, outcome))
+        let mut all = [Self::Lost, Self::Doubtful, Self::Removed].into_iter();
+        all.find_map(|outcome| Some((sequence_in(entry, outcome.kind())?, outcome)))
     }
+}
+
+/// Returns the sequence number in a line of `lost.txt`, if the line is of the given `kind`.
+fn sequence_in(entry: &str, kind: &str) -> Option<u64> {
+    let mut words = entry.split(' ');
+    let id = words.next().filter(|it| *it == kind).and(words.next())?;
+    u64::from_str_radix(id.get(id.len().checked_sub(16)?..)?, 16).ok()
 }
 
 /// The keyspaces (sections of the store) whose files were found at startup to be damaged or out of
@@ -194,7 +197,8 @@ pub(crate) fn find_losses(
     found.mark_doubtful(suspects)?;
     found.outcomes.extend(earlier);
     let mut entries = found.list_messages(&found.find_groups()?);
-    entries.extend(found.find_keys(suspects.may_miss_messages())?);
+    let has_copy_loss = found.has_loss_without_key(&listed)?;
+    entries.extend(found.find_keys(suspects.may_miss_messages(), has_copy_loss)?);
     record(archive, entries)?;
     if suspects.may_miss_messages() {
         let lines = [UNLISTED_LOSSES.to_owned()];
@@ -322,10 +326,14 @@ impl LossScan<'_> {
     /// Returns whether a message may be lost to which no idempotency key refers.
     ///
     /// Such a message may be a copy that a queue move, a dead-letter exchange or a resend gave a
-    /// new id. Its key then still holds the first id, and may belong to any queue.
-    fn has_loss_without_key(&self) -> Result<bool, StoreError> {
+    /// new id. Its key then still holds the first id, and may belong to any queue. `listed` holds
+    /// the findings of an interrupted repair, which may already have dropped keys.
+    fn has_loss_without_key(&self, listed: &[String]) -> Result<bool, StoreError> {
         let lost = self.outcomes.iter().filter(|it| *it.1 != Outcome::Removed);
         let mut without_key = BTreeSet::from_iter(lost.map(|(sequence, _)| *sequence));
+        for sequence in listed.iter().filter_map(|it| sequence_in(it, DROPPED_KEY)) {
+            without_key.remove(&sequence);
+        }
         let own_origin = self.own_origin();
         let visit = |_: &[u8], row: DedupRow| {
             if self.is_own_id(row.id, own_origin) {
@@ -358,10 +366,13 @@ impl LossScan<'_> {
         self.losses.messages.iter().map(entry).collect()
     }
 
-    fn find_keys(&mut self, has_doubts: bool) -> Result<Vec<String>, StoreError> {
+    fn find_keys(
+        &mut self,
+        has_doubts: bool,
+        has_copy_loss: bool,
+    ) -> Result<Vec<String>, StoreError> {
         let (mut entries, mut dropped, mut next_queue) = (Vec::new(), Vec::new(), 0);
         let own_origin = self.own_origin();
-        let has_copy_loss = self.has_loss_without_key()?;
         let mut marks = Vec::new();
         let visit = |key: &[u8], row: DedupRow| {
             let Some(number) = layout::tagged_queue(key) else {
