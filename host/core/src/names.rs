@@ -335,21 +335,6 @@ impl QueueName {
         self.0.starts_with(amqp::SERVER_NAMED) || self.0.starts_with(amqp::DIRECT_REPLY)
     }
 
-    /// Returns the server-named queue that a responder could reach through this reply-to address.
-    ///
-    /// That is the address itself, or the key of an address of the form `EXCHANGE/KEY`, which
-    /// Spring AMQP and other clients use.
-    #[must_use]
-    pub fn private_reply_queue(&self) -> Option<Self> {
-        let key = || {
-            let key = Self::from_amqp_address(self.local().to_amqp().rsplit_once('/')?.1)?;
-            let manager = self.manager().filter(|_| !key.is_remote());
-            Some(manager.map_or(key.clone(), |it| key.at(&it)))
-        };
-        let key = self.is_encoded().then(key).flatten();
-        (key.filter(Self::is_server_named)).or_else(|| self.is_server_named().then(|| self.clone()))
-    }
-
     /// Returns a copy of the name that does not share its allocation.
     ///
     /// Clones of a name longer than 23 bytes share one reference count. A thread that clones the

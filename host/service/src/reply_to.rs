@@ -4,7 +4,7 @@
 //! and AMQP clients need no grant to reply. That does not apply to a caller that can look it up.
 
 use oncue_access::identity::Right;
-use oncue_core::amqp::Publication;
+use oncue_core::amqp::private_reply_queues;
 use oncue_core::definition::Pattern;
 use oncue_core::names::QueueName;
 use oncue_manager::contract::port::PutOptions;
@@ -20,12 +20,15 @@ impl Session {
     /// # Errors
     /// Returns `not-permitted` if the client needs the `put` right on the reply queue and lacks it.
     pub fn check_reply_to(&self, address: &QueueName) -> Result<()> {
+        let queues = private_reply_queues(Some(address), None);
+        queues.iter().try_for_each(|it| self.check_reply_queue(it))
+    }
+
+    /// Checks that the client may have replies sent to the server-named queue `address`.
+    fn check_reply_queue(&self, address: &QueueName) -> Result<()> {
         // Reply queues have random names, so a client that knows the name is normally entitled to
         // use it. The `put` right is needed only if the client could have found the name by listing
         // queues or browsing messages.
-        let Some(address) = &address.private_reply_queue() else {
-            return Ok(());
-        };
         let (handle, local) = (self.handle(), address.local());
         let is_here = address
             .manager()
@@ -46,12 +49,11 @@ impl Session {
         self.require(Right::Put, &local)
     }
 
-    /// Applies [`Self::check_reply_to`] to both addresses of an imported or resent message. An AMQP
-    /// consumer gets the one in the message's AMQP properties, which may differ from the other.
+    /// Applies [`Self::check_reply_to`] to a message that may have AMQP properties, which hold a
+    /// reply-to address of their own.
     pub(crate) fn check_reply_addresses(&self, options: &PutOptions) -> Result<()> {
-        let in_properties = options.amqp.as_ref().and_then(Publication::reply_address);
-        let mut addresses = options.reply_to.iter().chain(&in_properties);
-        addresses.try_for_each(|address| self.check_reply_to(address))
+        let queues = private_reply_queues(options.reply_to.as_ref(), options.amqp.as_ref());
+        queues.iter().try_for_each(|it| self.check_reply_queue(it))
     }
 
     /// Returns a filter that accepts the reply-to addresses that this session's client may use. The

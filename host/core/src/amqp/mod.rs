@@ -7,6 +7,7 @@
 mod cursor;
 mod mapping;
 pub mod names;
+mod private_replies;
 mod properties;
 mod publication;
 mod table;
@@ -19,6 +20,7 @@ pub use mapping::{
     EXCHANGE, MAX_EXPIRATION, OWN_EXPIRY, OWN_PRIORITY, ROUTING_KEY, USER_ID, check_settable,
     correlation_bytes, correlation_text, text_properties,
 };
+pub use private_replies::private_reply_queues;
 pub use properties::Properties;
 pub use publication::{BCC, CC, DELAY, IDEMPOTENCY_KEY, MAX_ENCODED_PROPERTIES, Publication};
 pub use table::{RawValue, TableRef};

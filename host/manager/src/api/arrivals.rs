@@ -169,7 +169,7 @@ impl<'a> Arrivals<'a> {
         options.reply_to = options
             .reply_to
             .map(|queue| shared.name_here(&queue, self.from));
-        crate::queues::reply_addresses::localize_reply_address(&mut options);
+        crate::queues::reply_addresses::localize_reply_address(&mut options, self.from);
         if let Some(publication) = options.amqp.take() {
             let (sender, to) = (self.sender(), shared.localized(&carried.to));
             let permitted = sender.with_permitted_keys(publication, &to);

@@ -1,7 +1,7 @@
 //! Checks the names inside a received message against the sending queue manager's rights.
 //! Routing keys, dead-letter records and reply-to addresses can all direct later messages.
 
-use oncue_core::amqp::{BCC, CC, Properties, Publication};
+use oncue_core::amqp::{BCC, CC, Properties, Publication, private_reply_queues};
 use oncue_core::code::Code;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::Put;
@@ -129,11 +129,8 @@ impl ChannelSender<'_> {
             address.manager().as_ref() != Some(self.from)
                 && !self.rights.reply_addresses.has(address)
         };
-        // An AMQP consumer gets the address in the AMQP properties, which may differ.
-        let in_properties = (put.header.amqp.as_ref()).and_then(Publication::reply_address);
-        let addresses = put.header.reply_to.iter().chain(&in_properties);
-        let mut private = addresses.filter_map(QueueName::private_reply_queue);
-        let Some(address) = private.find(is_refused) else {
+        let private = private_reply_queues(put.header.reply_to.as_ref(), put.header.amqp.as_ref());
+        let Some(address) = private.into_iter().find(is_refused) else {
             return Ok(());
         };
         let why = format!(

@@ -110,11 +110,8 @@ impl Session {
             self.require_on_exchange(ExchangeRight::Publish, &publish.exchange)
                 .inspect_err(|it| failed(self, publish.exchange.as_str(), it.code))?;
         }
-        if let Some(address) = &publish.options.reply_to {
-            self.check_reply_to(address)
-                .inspect_err(|it| failed(self, destination(publish), it.code))?;
-        }
-        Ok(())
+        self.check_reply_addresses(&publish.options)
+            .inspect_err(|it| failed(self, destination(publish), it.code))
     }
 
     /// Checks that the client may publish to each destination queue of `routed`.

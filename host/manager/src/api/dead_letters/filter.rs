@@ -1,5 +1,6 @@
 //! Describes which dead letters a redrive or discard applies to.
 
+use oncue_core::amqp::private_reply_queues;
 use oncue_core::cause::fingerprint;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
 use oncue_core::names::QueueName;
@@ -107,14 +108,14 @@ impl DeadLetterFilter {
     /// Returns whether the caller is an operator, or has the rights that the sender of a
     /// `not-permitted` dead letter lacked. Other dead letters were allowed when they were put.
     pub(super) fn authorizes(&self, header: &Header, record: &DeadLetter) -> bool {
-        let private_reply_queue = header.reply_to.as_ref().filter(|it| it.is_server_named());
+        let reply_queues = || private_reply_queues(header.reply_to.as_ref(), header.amqp.as_ref());
         // The sender may have lacked the right to name this exchange.
         let names_exchange = (header.amqp.as_ref()).is_some_and(|it| !it.exchange().is_empty());
         record.reason != DeadLetterReason::NotPermitted
             || self.is_operator
             || (self.writable.has(&record.queue)
                 && !names_exchange
-                && private_reply_queue.is_none_or(|it| self.writable.has(it)))
+                && reply_queues().iter().all(|it| self.writable.has(it)))
     }
 
     /// Returns whether to skip a dead letter that has expired or was already resent by an operator.

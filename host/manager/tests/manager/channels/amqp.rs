@@ -118,7 +118,10 @@ fn a_sender_needs_a_right_for_a_reply_address_that_is_not_its_own() {
 
 #[test]
 fn a_sender_cannot_hide_a_reply_address_in_the_amqp_properties() {
-    for address in ["amq.remote.amq.gen-b@berlin", "/amq.gen-b"] {
+    for address in [
+        "amq.remote.amq.gen-b@berlin",
+        "/amq.remote.amq.gen-b@berlin",
+    ] {
         let (mut paris, mut berlin) = pair();
         berlin.rights.reply_addresses = VisibleQueues::by(|_| false);
         let mut asking = published(Some(address));
@@ -134,6 +137,7 @@ fn an_amqp_reply_address_names_the_same_queue_after_a_channel() {
     for (sent, received) in [
         ("callback", "amq.remote.callback@paris"),
         ("amq.gen-a", "amq.remote.amq.gen-a@paris"),
+        ("direct:///amq.gen-a", "amq.remote.amq.gen-a@paris"),
         ("amq.remote.answers@berlin", "answers"),
     ] {
         let (mut paris, mut berlin) = pair();
