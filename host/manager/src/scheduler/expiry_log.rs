@@ -14,9 +14,7 @@ use super::context::Context;
 use super::failure_views::is_stuck;
 use super::progress_alarms::{Stalls, is_blocked};
 use crate::contract::reply::is_reply_queue;
-use crate::queues::ManagerState;
 use crate::queues::declared::Loss;
-use crate::tasks::request_marks;
 
 /// The minimum time between two log lines about one queue, in milliseconds.
 const INTERVAL: Millis = 60_000;
@@ -70,7 +68,7 @@ impl ExpiryLog {
             return;
         }
         let (shared, attempts) = (&cx.shared, message.attempts);
-        report_abandoned_request(shared, queue, message.header.id);
+        shared.report_abandoned_request(queue, message.header.id);
         let was_redriven = shared.failing.redriven.covers(queue, &message.header);
         let loss = match was_redriven {
             true => Some(Loss::RedrivenExpired),
@@ -122,16 +120,6 @@ impl ExpiryLog {
             self.pending.insert(queue.clone(), Expiries::default());
             self.schedule.push_back((now.after(INTERVAL), queue));
         }
-    }
-}
-
-/// Raises `request-in-doubt` if a handler has sent a request for the expired message `id`. That
-/// request may have taken effect, but no commit will reflect it.
-fn report_abandoned_request(shared: &ManagerState, queue: &QueueName, id: MessageId) {
-    let doubtful = &shared.failing.doubtful_requests;
-    if doubtful.is_used() && request_marks::is_marked(&*shared.store, id).unwrap_or(true) {
-        tracing::warn!(%queue, "message {id} expired after its handler had sent a request");
-        doubtful.note(queue, shared.now());
     }
 }
 

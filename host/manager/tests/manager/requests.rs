@@ -120,8 +120,20 @@ fn a_deferral_after_a_request_raises_an_alarm() {
 
 #[test]
 fn an_expiry_raises_an_alarm_only_after_a_request() {
-    for has_asked in [true, false] {
-        let mut rig = two(slots(2));
+    use oncue_core::declared::ArgumentValue::Text;
+
+    for (has_asked, has_exchange) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut rig = Rig::with(slots(2));
+        if has_exchange {
+            let arguments = [
+                ("x-dead-letter-exchange", Text("")),
+                ("x-dead-letter-routing-key", Text("wait")),
+            ];
+            rig.define("wait", &[]);
+            crate::declared::declare(&mut rig, "ask", &arguments);
+        }
+        rig.trigger_plugin("ask", &[("grants.put", "serve")], &[("ask", &[])]);
+        rig.trigger_plugin("serve", &[], &[("serve", &[])]);
         let options = PutOptions {
             expiry: Some(5_000),
             ..PutOptions::default()

@@ -87,6 +87,7 @@ impl ManagerState {
         let Some(declared) = queue.declared.as_deref() else {
             return Ok(());
         };
+        self.report_abandoned_request(&queue.name, message.header.id);
         let arguments = &declared.declaration.arguments;
         let may_be_outdated = declared.may_be_outdated
             || (reason == DeathReason::Expired && self.has_doubtful_expiry(&message.header));

@@ -4,11 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
 use super::MAX_QUEUES;
+use crate::queues::ManagerState;
+use crate::tasks::request_marks;
 
 /// How long the alarm stays raised after a queue's last doubtful request, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
@@ -18,6 +21,20 @@ pub(crate) struct DoubtfulRequests {
     /// The time of the last doubtful request, by the queue that its handler serves.
     queues: Mutex<BTreeMap<QueueName, Timestamp>>,
     is_used: AtomicBool,
+}
+
+impl ManagerState {
+    /// Raises `request-in-doubt` if a handler has sent a request for the message `id`, which is
+    /// leaving `queue` unhandled. No commit will reflect that request, and a copy of the message
+    /// has a new id under which the request could be sent again.
+    pub(crate) fn report_abandoned_request(&self, queue: &QueueName, id: MessageId) {
+        let doubtful = &self.failing.doubtful_requests;
+        if doubtful.is_used() && request_marks::is_marked(&*self.store, id).unwrap_or(true) {
+            tracing::warn!(%queue, "message {id} expired or was discarded after its handler had \
+                sent a request. A dead-letter exchange's copy can send that request again");
+            doubtful.note(queue, self.now());
+        }
+    }
 }
 
 impl DoubtfulRequests {
