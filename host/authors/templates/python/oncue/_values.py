@@ -94,23 +94,22 @@ def _checked_values(value: Any) -> list[Any]:
     return [getattr(value, name) for name in names]
 
 
-def _check_container(value: dict[Any, Any] | list[Any] | tuple[Any, ...]) -> None:
-    """Refuses a subclass that keeps its items where the encoder does not look for them."""
-    if isinstance(value, dict):
-        # The encoder calls `items` only if the underlying dict is not empty.
-        is_lost = dict.__len__(value) == 0 and any(True for _ in value.items())
-    else:
-        stored = list.__len__(value) if isinstance(value, list) else tuple.__len__(value)
-        is_lost = stored != len(value)
+def _check_dict(value: dict[Any, Any]) -> None:
+    """Refuses a subclass of dict that has values which the encoder does not look for."""
+    # The encoder calls `items` only if the underlying dict is not empty.
+    is_lost = dict.__len__(value) == 0 and any(True for _ in value.items())
+    # The `items` of a web framework's multi-value dict has only one value for each key.
+    if get_list := getattr(type(value), "getlist", None):
+        is_lost = is_lost or any(len(get_list(value, key)) > 1 for key in value)
     if is_lost:
         raise TypeError(
-            f"a {type(value).__name__} keeps its items outside the built-in type that it inherits "
-            "from, so JSON would leave them out; convert it to a plain dict or list first"
+            f"a {type(value).__name__} has values that a plain dict would not show, so JSON would "
+            "leave them out; convert it to a plain dict first"
         )
 
 
 def _check_dataclasses(root: object) -> None:
-    """Refuses a value that is or contains a dataclass or container whose data would be left out."""
+    """Refuses a value that is or contains a dataclass or dict whose data would be left out."""
     pending = [root]
     while pending:
         value = pending.pop()
@@ -119,8 +118,8 @@ def _check_dataclasses(root: object) -> None:
         if type(value) not in (dict, list) and dataclasses.is_dataclass(type(value)):
             pending += _checked_values(value)
         elif isinstance(value, (dict, list, tuple)):
-            if type(value) not in (dict, list, tuple):
-                _check_container(value)
+            if type(value) is not dict and isinstance(value, dict):
+                _check_dict(value)
             pending += value.values() if isinstance(value, dict) else value
 
 
