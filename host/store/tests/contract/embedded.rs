@@ -32,6 +32,7 @@ mod incoming_channels;
 mod log_damage;
 mod log_shortage;
 mod log_truncation;
+mod lost_copies;
 mod lost_log;
 mod lost_tables;
 mod opening;

@@ -101,14 +101,15 @@ impl<'a> Doubts<'a> {
         }
     }
 
-    /// Returns whether a message has a dead-letter record with the reason `InDoubt`, which means
-    /// that it may already have been delivered.
+    /// Returns whether a message has a dead-letter record which shows that it may already have been
+    /// delivered. Either its reason is `InDoubt`, or an operator has resent the message.
     fn is_set_aside(&self, sequence: u64) -> Result<bool, StoreError> {
         let key = layout::dead_letter(sequence);
         let Some(record) = self.engine.get(self.view, Space::Place, &key)? else {
             return Ok(false);
         };
-        Ok(decode_dead_letter(&key, &record)?.reason == DeadLetterReason::InDoubt)
+        let record = decode_dead_letter(&key, &record)?;
+        Ok(record.reason == DeadLetterReason::InDoubt || record.resent)
     }
 
     /// Returns whether a queue is being moved to another queue manager.

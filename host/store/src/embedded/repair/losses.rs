@@ -198,7 +198,9 @@ pub(crate) fn find_losses(
     found.outcomes.extend(earlier);
     let mut entries = found.list_messages(&found.find_groups()?);
     let has_copy_loss = found.has_loss_without_key(&listed)?;
-    entries.extend(found.find_keys(suspects.may_miss_messages(), has_copy_loss)?);
+    // A queue move commits its keys after its messages, so a lost commit can leave the keys behind.
+    let has_doubts = suspects.may_miss_messages() || suspects.lacks_commits;
+    entries.extend(found.find_keys(has_doubts, has_copy_loss)?);
     record(archive, entries)?;
     if suspects.may_miss_messages() {
         let lines = [UNLISTED_LOSSES.to_owned()];

@@ -49,22 +49,22 @@ impl Keyed {
     }
 }
 
-fn first_file(home: &Path, folder: &str) -> PathBuf {
+pub(super) fn first_file(home: &Path, folder: &str) -> PathBuf {
     let mut files = contents(&home.join("tables").join(folder));
     files.pop_first().unwrap().0
 }
 
-fn flip(file: &Path, at: usize) {
+pub(super) fn flip(file: &Path, at: usize) {
     let mut bytes = fs::read(file).unwrap();
     bytes[at] ^= 1;
     fs::write(file, bytes).unwrap();
 }
 
-fn has_key(store: &EmbeddedStore, key: &str) -> bool {
+pub(super) fn has_key(store: &EmbeddedStore, key: &str) -> bool {
     store.key(&queue("q"), key, NOW).unwrap().is_some()
 }
 
-fn read(home: &Path, file: &str) -> String {
+pub(super) fn read(home: &Path, file: &str) -> String {
     fs::read_to_string(home.join("damaged-1").join(file)).unwrap_or_default()
 }
 
@@ -234,8 +234,9 @@ fn a_handled_message_is_not_reported_as_lost_whichever_batch_is_damaged() {
             let store = try_open(&home, true).unwrap();
             let list = read(&home, "lost.txt");
             assert_eq!(has_key(&store, "k"), step > 0, "{step} {point}");
+            let mut entries = list.lines().filter(|it| !it.starts_with("doubtful-key"));
             let is_removed = |line: &str| line.starts_with("removed-message");
-            assert!(list.lines().all(is_removed), "{step} {point}: {list}");
+            assert!(entries.all(is_removed), "{step} {point}: {list}");
         }
     }
 }
