@@ -264,6 +264,12 @@ impl Target {
         self.pace.refund(messages);
     }
 
+    /// Counts a second call for a message against the rate limit. The call does not wait, so the
+    /// next message waits longer.
+    pub fn repeated(&mut self, now: Timestamp) {
+        self.pace.spend(now);
+    }
+
     /// Records a successful handler call.
     pub fn succeeded(&mut self, task: TaskId, message: Sequence) {
         if self.limits.breaker {

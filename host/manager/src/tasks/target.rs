@@ -109,6 +109,11 @@ impl<'a> TargetGate<'a> {
         Ok(Some(taken))
     }
 
+    /// Counts a second call for a message that the task has already taken.
+    pub(super) fn count_repeat(self) {
+        self.target.lock().repeated(self.task.shared.now());
+    }
+
     pub(super) fn is_circuit_open(self) -> bool {
         self.target.lock().circuit.outage().is_some()
     }

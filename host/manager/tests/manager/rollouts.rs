@@ -173,6 +173,22 @@ fn a_regression_is_kept_for_export_under_the_version_that_failed() {
 }
 
 #[test]
+fn a_second_call_counts_against_the_rate_of_the_target() {
+    let mut rig = Rig::new();
+    roll_out(&mut rig, &[("rollout.share", "100")]);
+    rig.define("in", &[("target.rate", "1/s")]);
+    let out = run(&mut rig, &["a", "b"], |side, _| match side {
+        Side::Next => retry(),
+        Side::Current => CallEnd::Ok,
+    });
+    assert_eq!(out, ["Current a"]);
+    for expected in [0, 1] {
+        rig.advance(1_000);
+        assert_eq!(rig.waiting(), expected);
+    }
+}
+
+#[test]
 fn a_group_stays_with_one_version() {
     let mut rig = Rig::new();
     roll_out(&mut rig, &[("rollout.share", "50")]);

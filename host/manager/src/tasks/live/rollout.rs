@@ -21,6 +21,7 @@ use crate::tasks::handler::Handler;
 use crate::tasks::open_unit::Savepoint;
 use crate::tasks::progress::{backtrace, detail, is_guest_fault};
 use crate::tasks::rollout::{Rollout, Success};
+use crate::tasks::target::TargetGate;
 
 impl Rollout {
     /// Handles one message during a gradual rollout, and returns the result of the last handler
@@ -160,6 +161,9 @@ impl Rollout {
             session.emit_trace(*trace);
         }
         begin_call(session, &mut session.unit.lock(), delivered);
+        if let Some(target) = TargetGate::of(session) {
+            target.count_repeat();
+        }
         let outcome = session.outcome(&report.end);
         if outcome.is_failure() {
             let why = format!(
