@@ -208,8 +208,9 @@ fn the_python_kit_does_a_handlers_usual_work() {
     kit.fails("list-dataclass", "", "inherits from a built-in type");
     kit.fails("unannotated", "", "add a type annotation to amount");
     kit.puts("lossless-json", "", r#"{"content":{"7":{},"8":{"7":1}}}"#);
-    kit.fails("dict-proxy", "", "JSON would leave them out");
-    kit.fails("multi-dict", "", "JSON would leave them out");
+    for case in ["dict-proxy", "multi-dict", "dict-attributes"] {
+        kit.fails(case, "", "JSON would leave them out");
+    }
     kit.puts("counter", "", r#"{"content":{"a":2}}"#);
     kit.fails("linecache", "", "cannot load");
     kit.puts("process-time", "", "True");

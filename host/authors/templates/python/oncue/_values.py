@@ -97,7 +97,9 @@ def _checked_values(value: Any) -> list[Any]:
 def _check_dict(value: dict[Any, Any]) -> None:
     """Refuses a subclass of dict that has values which the encoder does not look for."""
     # The encoder calls `items` only if the underlying dict is not empty.
-    is_lost = dict.__len__(value) == 0 and any(True for _ in value.items())
+    is_empty = dict.__len__(value) == 0
+    has_attributes = any(name[0] != "_" for name in getattr(value, "__dict__", ()) if is_empty)
+    is_lost = is_empty and (has_attributes or any(True for _ in value.items()))
     # The `items` of a web framework's multi-value dict has only one value for each key.
     if get_list := getattr(type(value), "getlist", None):
         is_lost = is_lost or any(len(get_list(value, key)) > 1 for key in value)
