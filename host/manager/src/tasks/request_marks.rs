@@ -12,10 +12,7 @@ use oncue_core::unit_of_work::StateWrite;
 use oncue_store::{Store, StoreError};
 
 use super::request_positions::SentRequest;
-
-/// The key-value namespace that maps a message's id to its [`RequestMark`], the record of the
-/// request/reply calls made while processing that message.
-pub(crate) const NAMESPACE: &str = "oncue/requests";
+pub(crate) use crate::queues::failing::doubtful_requests::REQUEST_MARKS as NAMESPACE;
 
 /// The size of one handler's entry in a [`RequestMark`], in bytes: a 32-byte digest that identifies
 /// the handler, and an 8-byte expiry time.

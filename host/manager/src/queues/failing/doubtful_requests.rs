@@ -11,7 +11,10 @@ use parking_lot::Mutex;
 
 use super::MAX_QUEUES;
 use crate::queues::ManagerState;
-use crate::tasks::request_marks;
+
+/// The key-value namespace that maps a message's id to the record of the request/reply calls made
+/// while processing that message.
+pub(crate) const REQUEST_MARKS: &str = "oncue/requests";
 
 /// How long the alarm stays raised after a queue's last doubtful request, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
@@ -29,7 +32,8 @@ impl ManagerState {
     /// has a new id under which the request could be sent again.
     pub(crate) fn report_abandoned_request(&self, queue: &QueueName, id: MessageId) {
         let doubtful = &self.failing.doubtful_requests;
-        if doubtful.is_used() && request_marks::is_marked(&*self.store, id).unwrap_or(true) {
+        let has_no_mark = || matches!(self.store.state(REQUEST_MARKS, &id.to_string()), Ok(None));
+        if doubtful.is_used() && !has_no_mark() {
             tracing::warn!(%queue, "message {id} expired or was discarded after its handler had \
                 sent a request. A dead-letter exchange's copy can send that request again");
             doubtful.note(queue, self.now());
