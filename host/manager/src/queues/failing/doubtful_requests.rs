@@ -34,8 +34,8 @@ impl ManagerState {
         let doubtful = &self.failing.doubtful_requests;
         let has_no_mark = || matches!(self.store.state(REQUEST_MARKS, &id.to_string()), Ok(None));
         if doubtful.is_used() && !has_no_mark() {
-            tracing::warn!(%queue, "message {id} expired or was discarded after its handler had \
-                sent a request. A dead-letter exchange's copy can send that request again");
+            tracing::warn!(%queue, "message {id} expired, was discarded or was forwarded to a new \
+                home after its handler had sent a request. A copy can send that request again");
             doubtful.note(queue, self.now());
         }
     }

@@ -6,16 +6,18 @@ use std::collections::BTreeSet;
 
 use oncue_core::channel::envelope;
 use oncue_core::home::PART_MESSAGES;
-use oncue_core::message::Sequence;
+use oncue_core::message::{DeadLetterReason, Message, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
-use oncue_store::MessageState;
+use oncue_store::{MessageState, StoreError};
 
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
+use crate::queues::ManagerState;
 use crate::queues::pending::settlement;
 use crate::queues::redriven::mark_redriven;
 use crate::scheduler::context::Context;
+use crate::tasks::request_marks::is_marked;
 
 /// Forwards a batch of messages that are still stored locally although another manager now owns
 /// `queue`. Called periodically.
@@ -33,6 +35,7 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
         return;
     }
     let (owner, mut held, mut puts) = (shared.new_owner(), Vec::new(), Vec::new());
+    let mut kept = Vec::new();
     let mut gather = || -> Result<(), ApiError> {
         // A message that is in use delays only its own group.
         let mut groups_in_use = BTreeSet::new();
@@ -40,6 +43,7 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
             let id = found.message.header.id;
             let group = &found.message.header.group;
             let mut put = shared.replacement(&found.message, queue.clone())?;
+            let stays = must_keep_id(shared, &found.message)?;
             if matches!(found.state, MessageState::Leased(_))
                 || group.as_ref().is_some_and(|it| groups_in_use.contains(it))
                 || shared.store.take_any(owner, queue, id)?.is_none()
@@ -47,6 +51,11 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
                 groups_in_use.extend(group.clone());
                 continue;
             }
+            if stays {
+                kept.push(to_dead_letter_queue(queue, found.message));
+                continue;
+            }
+            shared.report_abandoned_request(queue, id);
             if let MessageState::Waiting(_, until) = found.state {
                 put.due = Some(until);
             }
@@ -66,10 +75,34 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
             "cannot forward a message to the queue manager that now stores its queue; the message \
              stays on this queue manager for now");
     }
-    if !held.is_empty() {
+    if !held.is_empty() || !kept.is_empty() {
         let mut unit = removal(owner, &held);
         unit.puts = puts;
+        held.extend(kept.iter().map(|it| (it.queue.clone(), it.sequence)));
+        unit.settles.extend(kept);
         cx.commits.submit(unit, Some((owner, held)));
+    }
+}
+
+/// Returns whether `message` is a dead letter whose redrive is safe only under its current id. That
+/// id is how the host recognises the handler's earlier request or database transaction.
+fn must_keep_id(shared: &ManagerState, message: &Message) -> Result<bool, StoreError> {
+    let Some(record) = &message.dead_letter else {
+        return Ok(false);
+    };
+    let is_in_doubt = record.reason == DeadLetterReason::InDoubt && record.task.is_some();
+    Ok(is_in_doubt || is_marked(&*shared.store, message.header.id)?)
+}
+
+fn to_dead_letter_queue(queue: &QueueName, message: Message) -> Settle {
+    Settle {
+        queue: queue.clone(),
+        sequence: message.header.id.sequence,
+        disposition: Disposition::Move {
+            to: QueueName::dead_letter(),
+            record: message.dead_letter,
+            attempts: message.attempts,
+        },
     }
 }
 

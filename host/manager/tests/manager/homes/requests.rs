@@ -91,7 +91,10 @@ fn a_switch_ends_a_wait_for_another_queue_too() {
 
 /// Starts a task of the queue `q` at A, which sends a request and gets no reply.
 fn unanswered(attributes: &[(&str, &str)]) -> (Net, Arc<TaskSession>) {
-    let mut net = Net::new();
+    unanswered_in(Net::new(), attributes)
+}
+
+fn unanswered_in(mut net: Net, attributes: &[(&str, &str)]) -> (Net, Arc<TaskSession>) {
     for site in [A, B] {
         net.at[site].define("service", &[]);
         net.at[site].trigger_plugin("p", &[("grants.put", "service")], &[("q", attributes)]);
@@ -146,4 +149,16 @@ fn a_dead_letter_that_has_sent_a_request_is_not_redriven_to_another_home() {
     let redriven = net.at[A].ask(handle.dead_letters().redrive(&name(DEAD), &all));
     let redriven = redriven.expect("the store is readable");
     assert_eq!((redriven.done, redriven.stayed), (0, 1));
+}
+
+#[test]
+fn a_dead_letter_that_has_sent_a_request_does_not_go_to_a_remote_backout_queue() {
+    let attributes = [("backout-threshold", "1"), ("backout-queue", "failed")];
+    let mut net = Net::new();
+    net.define("failed", &[("home", "b")]);
+    let (mut net, task) = unanswered_in(net, &attributes);
+    net.at[A].end(&task, retry());
+    net.run(5);
+    assert_eq!(net.at[A].bodies(DEAD), ["m"]);
+    assert_eq!(net.at[B].depth("failed"), 0);
 }
