@@ -15,12 +15,8 @@ pub fn private_reply_queues(
     amqp: Option<&Publication>,
 ) -> Vec<QueueName> {
     let mut queues = Vec::new();
-    match reply_to {
-        Some(address) if address.is_encoded() => {
-            queues = names_in(&address.local().to_amqp(), address.manager().as_ref());
-        }
-        Some(address) if address.is_server_named() => queues.push(address.clone()),
-        _ => {}
+    if let Some(address) = reply_to.filter(|it| it.as_str().contains("amq.")) {
+        queues = names_in(&address.local().to_amqp(), address.manager().as_ref());
     }
     if let Some(address) = amqp.and_then(|it| it.properties().reply_to) {
         queues.extend(names_in(&String::from_utf8_lossy(address), None));
@@ -62,6 +58,7 @@ mod tests {
         for (address, expected) in [
             (&b"answers"[..], &[][..]),
             (b"amq.gen-a", &["amq.gen-a"]),
+            (b"x.amq.gen-a", &["amq.gen-a"]),
             (b"x:///amq.gen-a\n", &["amq.gen-a"]),
             (b"\xff:///amq.gen-a", &["amq.gen-a"]),
             (b"amq.gen-a/amq.rabbitmq.reply-to.b", &["amq.gen-a", direct]),
