@@ -12,6 +12,10 @@ pub const INCOMING_CHANNELS: &str = "oncue/received";
 /// with `/` and the id of the message that the transaction processed.
 pub const INTENTS: &str = "oncue/intents";
 
+/// The key-value namespace that maps a message's id to the record of the request/reply calls made
+/// while processing that message.
+pub const REQUEST_MARKS: &str = "oncue/requests";
+
 /// The name prefix of the metadata records that track queue moves between queue managers.
 ///
 /// Each record is named `move/QUEUE`. Its JSON field `current` is set while a move is in progress.

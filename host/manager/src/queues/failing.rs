@@ -1,6 +1,6 @@
 //! Failed attempts and dead letters by queue. A queue on which nothing failed has no entry.
 
-pub(crate) mod doubtful_requests;
+mod doubtful_requests;
 mod last_errors;
 mod repeated_deferrals;
 

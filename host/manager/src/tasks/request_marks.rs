@@ -9,10 +9,10 @@
 use oncue_core::message::MessageId;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::StateWrite;
+pub(crate) use oncue_store::doubt_rows::REQUEST_MARKS as NAMESPACE;
 use oncue_store::{Store, StoreError};
 
 use super::request_positions::SentRequest;
-pub(crate) use crate::queues::failing::doubtful_requests::REQUEST_MARKS as NAMESPACE;
 
 /// The size of one handler's entry in a [`RequestMark`], in bytes: a 32-byte digest that identifies
 /// the handler, and an 8-byte expiry time.

@@ -7,14 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
+use oncue_store::doubt_rows::REQUEST_MARKS;
 use parking_lot::Mutex;
 
 use super::MAX_QUEUES;
 use crate::queues::ManagerState;
-
-/// The key-value namespace that maps a message's id to the record of the request/reply calls made
-/// while processing that message.
-pub(crate) const REQUEST_MARKS: &str = "oncue/requests";
 
 /// How long the alarm stays raised after a queue's last doubtful request, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;

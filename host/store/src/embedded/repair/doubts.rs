@@ -8,7 +8,7 @@ use oncue_core::message::{DeadLetterReason, MessageId};
 use oncue_core::unit_of_work::RecordKind;
 
 use crate::StoreError;
-use crate::doubt_rows::{CHANNEL_PROGRESS, INTENTS, MOVE_PREFIX};
+use crate::doubt_rows::{CHANNEL_PROGRESS, INTENTS, MOVE_PREFIX, REQUEST_MARKS};
 use crate::embedded::engine::{Engine, View};
 use crate::embedded::format::codec::{decode_dead_letter, split_state};
 use crate::embedded::format::layout::{self, Space};
@@ -17,7 +17,7 @@ use crate::embedded::format::layout::{self, Space};
 /// could create duplicates.
 ///
 /// Another queue manager may have received such a message, or a handler may have processed it and
-/// committed the result to its own database.
+/// committed the result to its own database, or sent a request for it.
 pub(super) struct Doubts<'a> {
     engine: &'a Engine,
     view: &'a View,
@@ -49,7 +49,7 @@ impl<'a> Doubts<'a> {
             sequences: BTreeSet::new(),
             below: if is_state_suspect { u64::MAX } else { 0 },
         };
-        for namespace in [CHANNEL_PROGRESS, INTENTS] {
+        for namespace in [CHANNEL_PROGRESS, INTENTS, REQUEST_MARKS] {
             let start = layout::state_prefix(namespace);
             for row in engine.scan(view, Space::State, &start, &layout::after_prefix(&start)) {
                 let added = match row {
@@ -67,11 +67,11 @@ impl<'a> Doubts<'a> {
         Ok(doubts)
     }
 
-    /// Parses the stored record of a channel transfer or database transaction, and marks its
-    /// unconfirmed messages as possibly delivered. Returns `None` if the record is malformed.
+    /// Parses the stored record of a channel transfer, a database transaction or a request, and
+    /// marks its messages as possibly delivered. Returns `None` if the record is malformed.
     fn add(&mut self, key: &[u8], payload: &[u8]) -> Option<()> {
         let (namespace, name) = layout::split_state(key)?;
-        if namespace == INTENTS {
+        if namespace != CHANNEL_PROGRESS {
             let id: MessageId = name.rsplit('/').next()?.parse().ok()?;
             self.sequences.insert(id.sequence.0);
             return Some(());

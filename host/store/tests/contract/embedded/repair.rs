@@ -153,6 +153,7 @@ fn row_about(kind: &str, id: MessageId) -> Unit {
     match kind {
         "batch" => write("oncue/sent", "berlin".to_owned(), batch(vec![id])),
         "other batch" => write("oncue/sent", "berlin".to_owned(), batch(Vec::new())),
+        "request" => write("oncue/requests", id.to_string(), vec![1; 40]),
         "intent" => write("oncue/intents", format!("token/{id}"), b"{}".to_vec()),
         _ => unit.records.push(RecordChange {
             kind: RecordKind::Host,
@@ -171,6 +172,7 @@ fn a_damaged_message_that_was_in_doubt_is_doubtful_and_keeps_its_key() {
     for (kind, is_doubtful) in [
         ("batch", true),
         ("intent", true),
+        ("request", true),
         ("moving", true),
         ("other batch", false),
         ("moved", false),
