@@ -157,6 +157,45 @@ fn an_expiry_raises_an_alarm_only_after_a_request() {
 }
 
 #[test]
+fn a_first_request_is_in_doubt_if_its_message_failed_before_a_repair() {
+    use oncue_core::unit_of_work::{Put, Unit};
+
+    for (is_old, has_failed) in [(true, true), (true, false), (false, true)] {
+        let mut rig = two(slots(2));
+        rig.define("model", &[]);
+        rig.put("model", "one");
+        let mut header = rig.browse("model").remove(0).message.header;
+        header.id = rig.memory.next_id();
+        header.id.origin ^= u32::from(is_old);
+        let put = Put {
+            queue: name("ask"),
+            header,
+            body: "one".into(),
+            due: None,
+            dead_letter: None,
+            key: None,
+            max_depth: None,
+        };
+        let unit = Unit {
+            puts: vec![put],
+            ..Unit::default()
+        };
+        rig.memory.commit(unit).wait().unwrap();
+        rig.settle();
+        if has_failed {
+            rig.run(|_| crate::values::retry());
+            rig.advance(10_000);
+        }
+        let asker = rig.task_of("ask");
+        rig.got(&asker);
+        assert!(rig.poll(&mut asks(&asker, 1_000)).is_none());
+        rig.advance(2_000);
+        let alarm = rig.alarm("request-in-doubt");
+        assert_eq!(alarm.is_some(), is_old && has_failed);
+    }
+}
+
+#[test]
 fn a_task_whose_answer_is_there_gets_the_next_free_slot_before_any_start() {
     let mut rig = two(slots(1));
     rig.plugin("other", &[], &[("other", &[])]);

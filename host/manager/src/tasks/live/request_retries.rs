@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use oncue_core::message::MessageId;
+use oncue_core::message::{Attempts, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Put};
 use oncue_store::{KnownKey, StoreError};
@@ -96,6 +96,18 @@ impl LiveSession {
             earlier one";
         self.report_doubt(input, problem);
         Ok(())
+    }
+
+    /// Reports the first recorded request for the message `input` if an attempt had ended before a
+    /// restore or a repair, which may have lost the record of that attempt's request.
+    pub(super) fn check_first_request(&self, input: MessageId) {
+        let attempts = (self.unit.lock().taken_input()).map(|it| it.delivered.message.attempts);
+        let was_tried = attempts.is_some_and(|it| it != Attempts::default());
+        // A restore or a repair changes the store's origin.
+        if was_tried && input.origin != self.shared.store.next_id().origin {
+            let problem = "a restore or a repair may have lost the record of an earlier request";
+            self.report_doubt(input, problem);
+        }
     }
 
     /// Fails if the request must not get the reply to the earlier request `known`. If it gets that

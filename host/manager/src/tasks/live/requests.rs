@@ -366,7 +366,10 @@ impl LiveSession {
         let (now, digest) = (self.shared.now(), requester.digest());
         self.shared.failing.doubtful_requests.note_use();
         match mark.first_expiry(|digest| requester.is_own(digest)) {
-            None => mark.add(&digest, now.after(REQUEST_KEY_LIFE)),
+            None => {
+                self.check_first_request(input);
+                mark.add(&digest, now.after(REQUEST_KEY_LIFE));
+            }
             Some(until) if now < until => {}
             Some(_) => {
                 return Err(PortError::Cut(format!(
