@@ -193,13 +193,16 @@ impl Schedules {
         };
         let host = &catalog.host;
         let is_frozen = catalog.frozen.contains(queue) || catalog.shared.homes.holds_puts(queue);
-        if is_frozen || host.paused || entry.paused || host.draining || host.store_stopped {
+        // Away from the home, a pause must not keep runs, because a move would then make them.
+        let is_away = entry.attributes.home_elsewhere(&host.manager).is_some();
+        let is_paused = !is_away && (host.paused || entry.paused);
+        if is_frozen || is_paused || host.draining || host.store_stopped {
             return ScheduleAction::Wait(Some(now.after(AGAIN)));
         }
         let Some(due) = known.timetable.due(known.position.last, now) else {
             return ScheduleAction::Wait(known.timetable.next(known.position.last.max(now)));
         };
-        if entry.attributes.home_elsewhere(&host.manager).is_some() {
+        if is_away {
             return ScheduleAction::Put(None, known.position.done(due.at));
         }
         if catalog.shared.check_confirmed(queue).is_err() {

@@ -182,6 +182,19 @@ fn a_queue_does_not_move_away_from_an_overdue_scheduled_run() {
 }
 
 #[test]
+fn a_paused_new_home_does_not_make_a_run_from_before_the_move() {
+    let mut net = Net::new();
+    net.at[B].define("q", &[("schedule", "0 * * * *")]);
+    pause(&mut net.at[B], true);
+    net.at[B].advance(3_600_000);
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    pause(&mut net.at[B], false);
+    net.run(5);
+    assert_eq!((net.home(B).is_here, net.at[B].depth("q")), (true, 0));
+}
+
+#[test]
 fn a_new_home_whose_clock_is_ahead_makes_the_run_that_the_old_home_had_not_reached() {
     let mut net = Net::new();
     net.define("q", &[("schedule", "0 * * * *")]);
