@@ -69,7 +69,7 @@ mod tests {
                 reply_to: Some(address),
                 ..Properties::default()
             };
-            let route = Publication::routed("", "q").unwrap();
+            let route = Publication::routed("", "q").expect("a route");
             let publication = route.with_properties(&properties);
             let found = private_reply_queues(None, Some(&publication));
             assert_eq!(
