@@ -44,6 +44,29 @@ const BIGINT_PATCH = {
 };
 
 /**
+ * Stops a non-ASCII name from resolving to its Latin-1 misreading, such as `é` to `Ã©`.
+ *
+ * `__JS_FindAtom` compares the UTF-8 bytes of a name with the Latin-1 bytes of the interned names.
+ * The inserted loop returns "not found" if any byte is above 127, so `JS_NewAtomLen` decodes the
+ * name first. The loop counts local 3 down from the length, which restores its initial value of 0.
+ * @type {Patch}
+ */
+const ATOM_PATCH = {
+  signature: "60 037f7f7f 017f",
+  marker: "41c78ca20e 6c 73 41ffffffff00 71",
+  edits: [
+    {
+      before: "01 057f",
+      from: "",
+      to:
+        "2002 2203 0440 0340 2003 4101 6b 2203 2001 6a 2c0000 4100 48 0440 4100 0f 0b" +
+        "2003 0d00 0b 0b",
+      after: "0240 2002 45 0440 4101 2104",
+    },
+  ],
+};
+
+/**
  * Reads the LEB128 integer at `start`. Returns its value and the offset that follows it.
  * @type {(bytes: Buffer, start: number) => [number, number]}
  */
@@ -191,6 +214,13 @@ export function engineOptions() {
         "that are long concatenated strings. Use componentize-qjs 0.5.0.",
     );
   }
-  const corrected = withRopes ?? withBigints;
+  const withAtoms = correct(withRopes ?? withBigints ?? engine, ATOM_PATCH);
+  if (!withAtoms) {
+    console.warn(
+      "warning: this build of componentize-qjs is not recognised, so a non-ASCII name such as " +
+        "é may be confused with its Latin-1 misreading, Ã©. Use componentize-qjs 0.5.0.",
+    );
+  }
+  const corrected = withAtoms ?? withRopes ?? withBigints;
   return corrected ? { runtimeBytes: corrected.bytes } : { sync: true };
 }
