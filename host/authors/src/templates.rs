@@ -301,6 +301,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             python!("oncue_entry/net/tls.py"),
             python!("oncue_entry/net/transport.py"),
             python!("oncue_entry/net/waiting.py"),
+            python!("oncue_entry/patches.py"),
             python!("oncue_entry/pytz_zones.py"),
             python!("oncue_entry/relays.py"),
             python!("oncue_entry/seal.py"),

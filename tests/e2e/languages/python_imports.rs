@@ -292,6 +292,40 @@ fn listeners_of_a_discarded_import_do_not_run() {
     assert!(said.contains("was registered with a library"), "{said}");
 }
 
+const BUILD_BRANCH: &str = r#"import json, logging
+if os.getenv("RATES_MODE", "dev") == "dev":
+    import bus, decimal
+    bus.on(1)
+    decimal.getcontext().rounding = decimal.ROUND_DOWN
+    json.dumps = bus.copy = json.JSONEncoder.extra = print
+    logging.disable(logging.ERROR)
+    logging.getLogger("audit").setLevel(logging.CRITICAL)
+    import modes
+else:
+    json.loads("0")"#;
+
+const LIVE_INSTANCE: &str = r#"
+import bus, decimal, json, logging, os
+from oncue_entry import exits
+os.makedirs("out", exist_ok=True)
+exits.end_build()
+assert [line.split()[1] for line in open("out/warnings")] == ["app.py:5:"]
+snapshot.end_build()
+os.environ["RATES_MODE"] = "live"
+snapshot.handler("OnMessage")
+assert decimal.getcontext().rounding == decimal.ROUND_HALF_EVEN
+assert json.dumps(bus.copy(1)) == "[1]"
+assert not hasattr(json.JSONEncoder, "extra") and not hasattr(os, "mode")
+assert logging.getLogger("audit").isEnabledFor(logging.ERROR)
+"#;
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn library_changes_in_a_branch_that_only_the_build_takes_are_undone_or_reported() {
+    require(&["python3"]);
+    assert_eq!(import_then(BUILD_BRANCH, LIVE_INSTANCE), Ok(()));
+}
+
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_foreign_listener_that_would_run_twice_fails_the_build() {

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from . import imports, lookups, unfinished
+from . import imports, lookups, patches, unfinished
 
 # The exit functions of these packages normally only release resources.
 HARMLESS = {"certifi", "openpyxl", *sys.stdlib_module_names}
@@ -92,6 +92,7 @@ def end_build() -> None:
     with open(f"{imports.PROJECT}out/warnings", "w") as file:
         file.writelines(map(_warning, sorted(_packages | buffering)))
         file.writelines(sorted(lookups.warnings))
+        file.writelines(patches.warnings())
         for place in imports.uses_of_maxsize():
             file.write(
                 f"warning: {place}: sys.maxsize is only 2147483647 in a handler; "

@@ -18,7 +18,7 @@ from importlib.machinery import PathFinder
 from types import CodeType, FrameType
 from typing import Any
 
-from . import exits, files, imports, listeners, relays, stale, unsupported
+from . import exits, files, imports, listeners, patches, relays, stale, unsupported
 
 # Functions of the interpreter whose answer differs from one instance to the next.
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"}
@@ -134,6 +134,7 @@ class Snapshot:
         self._generators = weakref.WeakSet([SHARED_GENERATOR])
         self._unseeded: list[random.Random] = []
         self._varies = False
+        self._recorder: patches.Recorder | None = None
         self._is_started = False
         # Where the project opens a file at import.
         self._opens: str | None = None
@@ -173,6 +174,9 @@ class Snapshot:
             raise
         finally:
             sys.setprofile(None)
+            recorder, self._recorder = self._recorder, None
+        if recorder:
+            recorder.compare()
         self._check()
         # componentize-py itself seeds the generator behind the functions of `random`.
         self._unseeded = [it for it in self._generators if it is not SHARED_GENERATOR]
@@ -207,6 +211,8 @@ class Snapshot:
 
     def _observe(self, frame: FrameType, event: str, called: Any) -> None:
         # This runs for every call in every import, so most events must be dismissed quickly.
+        if self._recorder:
+            self._recorder.observe(frame, event)
         if event == "return":
             return
         if event == "call":
@@ -252,6 +258,7 @@ class Snapshot:
         package = module.partition(".")[0]
         if module in imports.own:
             self._varies = True
+            self._recorder = self._recorder or patches.Recorder()
         elif packages is not None and package not in sys.stdlib_module_names:
             packages.add(package)
 
