@@ -8,8 +8,10 @@ use oncue_core::code::Code;
 use oncue_core::lineage::{Event, EventKind};
 use oncue_core::message::{DeadLetterReason, Header, Message, MessageId};
 use oncue_core::names::QueueName;
+use oncue_core::quantity::format_duration;
 use oncue_core::time::Millis;
-use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
+use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit, Wait};
+use oncue_store::MessageState;
 
 use super::handle::{Messages, stopping};
 use super::messages::{ClaimedMessages, in_use, is_in_flight};
@@ -159,6 +161,7 @@ impl Messages<'_> {
         mut edit: Edit,
     ) -> Result<PutRequest, ApiError> {
         check_properties(&edit)?;
+        self.check_delay(queue, original.header.id, &edit)?;
         let is_kept = edit.action() == OriginalAction::Keep;
         scope_to_original(&mut edit.options, original.header.id, is_kept);
         let to = edit
@@ -223,6 +226,26 @@ impl Messages<'_> {
             "the requested expiry is too long for queue \"{queue}\". The queue's x-message-ttl \
              would expire the message sooner. Omit the expiry to use the x-message-ttl, or resend \
              to another queue"
+        );
+        Err(ApiError::new(Code::InvalidMessage, text))
+    }
+
+    /// Fails if `edit` corrects a message that is not due yet, and gives the copy no delay. The
+    /// copy would be delivered at once.
+    fn check_delay(self, queue: &QueueName, id: MessageId, edit: &Edit) -> Result<(), ApiError> {
+        let is_corrected =
+            edit.body.is_some() || !edit.options.properties.is_empty() || !edit.unset.is_empty();
+        if !is_corrected || edit.options.delay.is_some() {
+            return Ok(());
+        }
+        let state = self.shared.store.find(queue, id)?.map(|it| it.state);
+        let Some(MessageState::Waiting(Wait::Delay, due)) = state else {
+            return Ok(());
+        };
+        let text = format!(
+            "message {id} is not due for another {left}, but its corrected copy would be delivered \
+             at once. Give the copy a delay with \"oncue message resend --delay\", which may be 0s",
+            left = format_duration(due.since(self.shared.now()))
         );
         Err(ApiError::new(Code::InvalidMessage, text))
     }

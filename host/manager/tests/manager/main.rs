@@ -53,6 +53,7 @@ mod replay;
 mod replies;
 mod request_versions;
 mod requests;
+mod resends;
 mod retention;
 mod rig;
 mod rollouts;
