@@ -157,10 +157,10 @@ fn an_expiry_raises_an_alarm_only_after_a_request() {
 }
 
 #[test]
-fn a_first_request_is_in_doubt_if_its_message_failed_before_a_repair() {
+fn a_first_request_is_in_doubt_if_its_message_predates_a_repair() {
     use oncue_core::unit_of_work::{Put, Unit};
 
-    for (is_old, has_failed) in [(true, true), (true, false), (false, true)] {
+    for is_old in [true, false] {
         let mut rig = two(slots(2));
         rig.define("model", &[]);
         rig.put("model", "one");
@@ -182,16 +182,12 @@ fn a_first_request_is_in_doubt_if_its_message_failed_before_a_repair() {
         };
         rig.memory.commit(unit).wait().unwrap();
         rig.settle();
-        if has_failed {
-            rig.run(|_| crate::values::retry());
-            rig.advance(10_000);
-        }
         let asker = rig.task_of("ask");
         rig.got(&asker);
         assert!(rig.poll(&mut asks(&asker, 1_000)).is_none());
         rig.advance(2_000);
         let alarm = rig.alarm("request-in-doubt");
-        assert_eq!(alarm.is_some(), is_old && has_failed);
+        assert_eq!(alarm.is_some(), is_old);
     }
 }
 

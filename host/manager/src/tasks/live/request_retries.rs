@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use oncue_core::message::{Attempts, MessageId};
+use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Put};
 use oncue_store::{KnownKey, StoreError};
@@ -98,13 +98,12 @@ impl LiveSession {
         Ok(())
     }
 
-    /// Reports the first recorded request for the message `input` if an attempt had ended before a
-    /// restore or a repair, which may have lost the record of that attempt's request.
+    /// Reports the first recorded request for the message `input` if that message predates a
+    /// restore or a repair, which may have lost the record of an earlier request.
     pub(super) fn check_first_request(&self, input: MessageId) {
-        let attempts = (self.unit.lock().taken_input()).map(|it| it.delivered.message.attempts);
-        let was_tried = attempts.is_some_and(|it| it != Attempts::default());
-        // A restore or a repair changes the store's origin.
-        if was_tried && input.origin != self.shared.store.next_id().origin {
+        // A restore or a repair changes the store's origin. The attempt counts prove nothing,
+        // because a redrive resets them and a clean stop adds none.
+        if input.origin != self.shared.store.next_id().origin {
             let problem = "a restore or a repair may have lost the record of an earlier request";
             self.report_doubt(input, problem);
         }
