@@ -292,36 +292,42 @@ fn listeners_of_a_discarded_import_do_not_run() {
     assert!(said.contains("was registered with a library"), "{said}");
 }
 
-const BUILD_BRANCH: &str = r#"import json, logging
+const BUILD_BRANCH: &str = r#"import bus, decimal, logging
+from bus import strong
+def stub(): bus.copy = print # warns
+if time: bus.early = 1
 if os.getenv("RATES_MODE", "dev") == "dev":
-    import bus, decimal
-    bus.on(1)
-    decimal.getcontext().rounding = decimal.ROUND_DOWN
-    json.dumps = bus.copy = json.JSONEncoder.extra = print
-    logging.disable(logging.ERROR)
-    logging.getLogger("audit").setLevel(logging.CRITICAL)
-    import modes
+    bus.on(1) # warns
+    decimal.getcontext().rounding = decimal.ROUND_DOWN # warns
+    strong[0] += 1 # warns
+    setattr(bus, "mode", "dry") # warns
+    del bus.mode # warns
+    logging.disable(logging.ERROR) # warns
+    stub()
+    logging.info("dry run")
+    os.environ["DRY"] = "1"
+    strong = bus.strong.copy()
 else:
-    json.loads("0")"#;
+    bus.live = True
+bus.late = 1"#;
 
-const LIVE_INSTANCE: &str = r#"
-import bus, decimal, json, logging, os
+const LIVE_INSTANCE: &str = r##"
+import bus, decimal, os
 from oncue_entry import exits
 os.makedirs("out", exist_ok=True)
 exits.end_build()
-assert [line.split()[1] for line in open("out/warnings")] == ["app.py:5:"]
+places = [line.split()[1] for line in open("out/warnings")]
+marked = [f"app.py:{n}:" for n, line in enumerate(open("app.py"), 1) if "# warns" in line]
+assert places == marked, places
 snapshot.end_build()
 os.environ["RATES_MODE"] = "live"
 snapshot.handler("OnMessage")
-assert decimal.getcontext().rounding == decimal.ROUND_HALF_EVEN
-assert json.dumps(bus.copy(1)) == "[1]"
-assert not hasattr(json.JSONEncoder, "extra") and not hasattr(os, "mode")
-assert logging.getLogger("audit").isEnabledFor(logging.ERROR)
-"#;
+assert decimal.getcontext().rounding == decimal.ROUND_DOWN and bus.copy is print
+"##;
 
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
-fn library_changes_in_a_branch_that_only_the_build_takes_are_undone_or_reported() {
+fn library_changes_in_a_branch_that_the_build_takes_are_reported_and_kept() {
     require(&["python3"]);
     assert_eq!(import_then(BUILD_BRANCH, LIVE_INSTANCE), Ok(()));
 }

@@ -113,17 +113,16 @@ class Finder:
         return spec
 
 
-def functions(code: CodeType) -> Iterator[CodeType]:
-    """Yields the code of the functions and classes within `code`, at any depth."""
+def _functions(code: CodeType) -> Iterator[CodeType]:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield constant
-            yield from functions(constant)
+            yield from _functions(constant)
 
 
 def own_strings() -> set[str]:
     """Returns the string constants in the project's modules."""
-    values = [it.co_consts for _, code in own.values() for it in (code, *functions(code))]
+    values = [it.co_consts for _, code in own.values() for it in (code, *_functions(code))]
     strings: set[str] = set()
     while values:
         for value in values.pop():
@@ -136,7 +135,7 @@ def own_strings() -> set[str]:
 
 def mentions(name: str) -> bool:
     """Returns whether the project's code uses a global, an attribute or an import of this name."""
-    return any(name in it.co_names for _, code in own.values() for it in (code, *functions(code)))
+    return any(name in it.co_names for _, code in own.values() for it in (code, *_functions(code)))
 
 
 def _maxsize_lines(code: CodeType, names: set[str]) -> Iterator[int]:
@@ -158,15 +157,15 @@ def uses_of_maxsize() -> Iterator[str]:
     for name, (_, code) in sorted(own.items()):
         variables = getattr(sys.modules.get(name), "__dict__", {})
         names = {"sys", *(key for key, value in variables.items() if value is sys)}
-        codes = [it for it in (code, *functions(code)) if "maxsize" in it.co_names]
+        codes = [it for it in (code, *_functions(code)) if "maxsize" in it.co_names]
         for line in sorted({line for it in codes for line in _maxsize_lines(it, names)}):
             yield f"{code.co_filename.removeprefix(PROJECT)}:{line}"
 
 
 def may_be_async() -> bool:
     """Whether asyncio is imported, or the project has an `async def`."""
-    codes = (function for _, code in own.values() for function in functions(code))
-    return "asyncio" in sys.modules or any(it.co_flags & CO_COROUTINE for it in codes)
+    functions = (function for _, code in own.values() for function in _functions(code))
+    return "asyncio" in sys.modules or any(it.co_flags & CO_COROUTINE for it in functions)
 
 
 def _import_for(function: CodeType, package: str | None) -> None:
@@ -191,8 +190,8 @@ def import_late_modules() -> None:
     while unseen := sorted(own.keys() - seen):
         seen.update(unseen)
         for spec, code in (own[name] for name in unseen):
-            unsupported.check(spec.name, [code, *functions(code)])
-            for function in functions(code):
+            unsupported.check(spec.name, [code, *_functions(code)])
+            for function in _functions(code):
                 _import_for(function, spec.parent)
     run_early.update(own.keys() - imported)
     for library, names in ALSO_NEEDED.items():

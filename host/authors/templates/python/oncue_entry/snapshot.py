@@ -134,7 +134,6 @@ class Snapshot:
         self._generators = weakref.WeakSet([SHARED_GENERATOR])
         self._unseeded: list[random.Random] = []
         self._varies = False
-        self._recorder: patches.Recorder | None = None
         self._is_started = False
         # Where the project opens a file at import.
         self._opens: str | None = None
@@ -174,9 +173,7 @@ class Snapshot:
             raise
         finally:
             sys.setprofile(None)
-            recorder, self._recorder = self._recorder, None
-        if recorder:
-            recorder.compare()
+            sys.settrace(None)
         self._check()
         # componentize-py itself seeds the generator behind the functions of `random`.
         self._unseeded = [it for it in self._generators if it is not SHARED_GENERATOR]
@@ -211,8 +208,6 @@ class Snapshot:
 
     def _observe(self, frame: FrameType, event: str, called: Any) -> None:
         # This runs for every call in every import, so most events must be dismissed quickly.
-        if self._recorder:
-            self._recorder.observe(frame, event)
         if event == "return":
             return
         if event == "call":
@@ -258,7 +253,6 @@ class Snapshot:
         package = module.partition(".")[0]
         if module in imports.own:
             self._varies = True
-            self._recorder = self._recorder or patches.Recorder()
         elif packages is not None and package not in sys.stdlib_module_names:
             packages.add(package)
 
@@ -282,6 +276,8 @@ class Snapshot:
     def _note_variable(self, frame: FrameType) -> None:
         packages: set[str] = set()
         self._note(frame, packages)
+        if exits.is_building and _importing(frame) in imports.own:
+            patches.watch(frame)
         name = frame.f_locals.get("key")
         for package in packages - {"oncue", "oncue_entry"}:
             if isinstance(name, str):

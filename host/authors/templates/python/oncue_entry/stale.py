@@ -11,10 +11,10 @@ from collections.abc import Callable
 from functools import partial
 from types import FrameType, FunctionType
 
-from . import imports, patches, unfinished
+from . import imports, unfinished
 
-# The functions of `logging` whose effect would outlast the discarded import.
-LOGGING_CALLS = {"addHandler", "addFilter", "setLogRecordFactory", "setLevel", "disable"}
+# The functions of `logging` whose effect would add up with that of a second import.
+LOGGING_CALLS = {"addHandler", "addFilter", "setLogRecordFactory"}
 
 _undo: list[Callable[[], object]] = []
 
@@ -35,13 +35,6 @@ def note_logging_call(frame: FrameType) -> None:
             _undo.append(partial(given["self"].removeHandler, given["hdlr"]))
         case "addFilter":
             _undo.append(partial(given["self"].removeFilter, given["filter"]))
-        case "setLevel":
-            _undo.append(partial(given["self"].setLevel, getattr(given["self"], "level", 0)))
-        case "disable":
-            # The property `Manager.disable` has the same name as the function.
-            if "self" not in given:
-                level = frame.f_globals["root"].manager.disable
-                _undo.append(partial(frame.f_globals["disable"], level))
         case name:
             _undo.append(partial(frame.f_globals[name], frame.f_globals["_logRecordFactory"]))
 
@@ -120,7 +113,6 @@ def _reset_standard_library() -> None:
 
 def discard() -> None:
     """Removes the project's modules from the interpreter. Their code stays in `imports.own`."""
-    patches.undo()
     while _undo:
         _undo.pop()()
     _reset_standard_library()
