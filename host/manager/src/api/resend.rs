@@ -8,10 +8,9 @@ use oncue_core::code::Code;
 use oncue_core::lineage::{Event, EventKind};
 use oncue_core::message::{DeadLetterReason, Header, Message, MessageId};
 use oncue_core::names::QueueName;
-use oncue_core::quantity::format_duration;
 use oncue_core::time::Millis;
 use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit, Wait};
-use oncue_store::MessageState;
+use oncue_store::{Browsed, MessageState};
 
 use super::handle::{Messages, stopping};
 use super::messages::{ClaimedMessages, in_use, is_in_flight};
@@ -161,7 +160,9 @@ impl Messages<'_> {
         mut edit: Edit,
     ) -> Result<PutRequest, ApiError> {
         check_properties(&edit)?;
-        self.check_delay(queue, original.header.id, &edit)?;
+        if edit.options.delay.is_none() {
+            self.check_is_due(queue, original.header.id)?;
+        }
         let is_kept = edit.action() == OriginalAction::Keep;
         scope_to_original(&mut edit.options, original.header.id, is_kept);
         let to = edit
@@ -230,22 +231,23 @@ impl Messages<'_> {
         Err(ApiError::new(Code::InvalidMessage, text))
     }
 
-    /// Fails if `edit` corrects a message that is not due yet, and gives the copy no delay. The
-    /// copy would be delivered at once.
-    fn check_delay(self, queue: &QueueName, id: MessageId, edit: &Edit) -> Result<(), ApiError> {
-        let is_corrected =
-            edit.body.is_some() || !edit.options.properties.is_empty() || !edit.unset.is_empty();
-        if !is_corrected || edit.options.delay.is_some() {
-            return Ok(());
-        }
-        let state = self.shared.store.find(queue, id)?.map(|it| it.state);
-        let Some(MessageState::Waiting(Wait::Delay, due)) = state else {
+    /// Fails if message `id` has a delay that has not ended, because its copy would be delivered
+    /// at once. The delay may be in its state, a channel's envelope or its dead-letter record.
+    fn check_is_due(self, queue: &QueueName, id: MessageId) -> Result<(), ApiError> {
+        let Some(Browsed { message, state }) = self.shared.store.find(queue, id)? else {
             return Ok(());
         };
+        let (record, now) = (message.dead_letter.as_ref(), self.shared.now());
+        let pending = record.and_then(|it| it.pending.as_ref()?.due);
+        if !matches!(state, MessageState::Waiting(Wait::Delay, due) if due > now)
+            && !envelope::is_delayed(&message.header, now)
+            && pending.is_none_or(|due| due <= now)
+        {
+            return Ok(());
+        }
         let text = format!(
-            "message {id} is not due for another {left}, but its corrected copy would be delivered \
-             at once. Give the copy a delay with \"oncue message resend --delay\", which may be 0s",
-            left = format_duration(due.since(self.shared.now()))
+            "message {id} is not due yet, but its copy would be delivered at once. Give the copy a \
+             delay with \"oncue message resend --delay\", which may be 0s"
         );
         Err(ApiError::new(Code::InvalidMessage, text))
     }

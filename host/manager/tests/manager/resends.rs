@@ -3,31 +3,42 @@
 use oncue_manager::api::Edit;
 use oncue_manager::contract::port::PutOptions;
 
-use crate::rig::Rig;
+use crate::channels::{DEAD, Site};
 use crate::values::name;
 
-#[test]
-fn a_correction_of_a_delayed_message_must_choose_a_delay() {
-    let delayed = |delay| PutOptions {
+fn delayed(delay: Option<u64>) -> PutOptions {
+    PutOptions {
         delay,
         ..PutOptions::default()
-    };
-    for (first, body, second, is_accepted) in [
-        (Some(60_000), Some("pay 120"), None, false),
-        (Some(60_000), Some("pay 120"), Some(0), true),
-        (Some(60_000), None, None, true),
-        (None, Some("pay 120"), None, true),
-    ] {
-        let mut rig = Rig::new();
-        rig.define("pay", &[]);
-        rig.put_with("pay", "pay 100", delayed(first));
-        let original = rig.browse("pay").remove(0).message;
+    }
+}
+
+/// Returns whether the only message of `queue` can be resent without a delay. With one, it must be.
+fn is_resendable(site: &mut Site, queue: &str) -> bool {
+    let original = site.rig.browse(queue).remove(0).message;
+    let copy = |delay| {
         let edit = Edit {
-            body: body.map(Into::into),
-            options: delayed(second),
+            to: Some(name("pay")),
+            options: delayed(delay),
             ..Edit::default()
         };
-        let copy = rig.handle.messages().copy_of(&name("pay"), &original, edit);
-        assert_eq!(copy.is_ok(), is_accepted, "{first:?} {body:?} {second:?}");
+        let messages = site.rig.handle.messages();
+        messages.copy_of(&name(queue), &original, edit)
+    };
+    copy(Some(0)).expect("a chosen delay is accepted");
+    copy(None).is_ok()
+}
+
+#[test]
+fn a_resend_of_a_delayed_message_must_choose_a_delay() {
+    for delay in [None, Some(60_000)] {
+        let (mut paris, mut berlin) = crate::channels::pair();
+        paris.rig.define("pay", &[]);
+        paris.rig.put_with("pay", "local", delayed(delay));
+        assert_eq!(is_resendable(&mut paris, "pay"), delay.is_none());
+        paris.rig.put_with("absent@berlin", "far", delayed(delay));
+        assert_eq!(is_resendable(&mut paris, "to.berlin"), delay.is_none());
+        paris.send_to(&mut berlin);
+        assert_eq!(is_resendable(&mut berlin, DEAD), delay.is_none());
     }
 }

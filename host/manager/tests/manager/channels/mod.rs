@@ -119,7 +119,7 @@ pub(crate) fn define(rig: &mut Rig, to: &str, attributes: Pairs<'_>) -> Result<(
 }
 
 /// Paris with a channel to Berlin, which has the queue `orders`.
-fn pair() -> (Site, Site) {
+pub(crate) fn pair() -> (Site, Site) {
     let (mut paris, mut berlin) = (Site::new("paris"), Site::new("berlin"));
     define(&mut paris.rig, "berlin", &[URL]).unwrap();
     berlin.rig.define("orders", &[]);
