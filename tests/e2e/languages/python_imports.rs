@@ -309,6 +309,12 @@ if os.getenv("RATES_MODE", "dev") == "dev":
     strong = bus.strong.copy()
 else:
     bus.live = True
+try: os.environ["RATES_MODE"]
+except KeyError: bus.missing = True # warns
+def guarded():
+    if os.getenv("RATES_MODE"): return
+    bus.guarded = True # warns
+guarded()
 bus.late = 1"#;
 
 const LIVE_INSTANCE: &str = r##"

@@ -83,8 +83,19 @@ def _changes(tree: ast.AST) -> Iterator[int]:
                 yield root.lineno
 
 
+def _conditional_lines(tree: ast.AST) -> Iterator[int]:
+    """Yields the lines in a branch, a loop or a `try`, and those that follow an early `return`."""
+    for node in ast.walk(tree):
+        if isinstance(node, (ast.If, ast.Match, ast.Try, ast.While, ast.For)):
+            yield from range(node.lineno, (node.end_lineno or 0) + 1)
+        elif isinstance(node, ast.FunctionDef):
+            end = node.end_lineno or 0
+            returns = (it.lineno for it in ast.walk(node) if isinstance(it, ast.Return))
+            yield from range(min(returns, default=end) + 1, end + 1)
+
+
 def warnings() -> Iterator[str]:
-    """Yields a warning for each change to a library that ran within an `if` or a `match`."""
+    """Yields a warning for each change to a library that ran conditionally."""
     files = {file for stack in _stacks for file, _ in stack}
     changes: set[Place] = set()
     branches: set[Place] = set()
@@ -92,9 +103,7 @@ def warnings() -> Iterator[str]:
         if (file := code.co_filename) in files:
             tree = ast.parse(spec.loader.get_data(file))
             changes.update((file, line) for line in _changes(tree))
-            for node in ast.walk(tree):
-                if isinstance(node, (ast.If, ast.Match)):
-                    branches.update((file, it) for it in range(node.lineno, node.end_lineno + 1))
+            branches.update((file, line) for line in _conditional_lines(tree))
     conditional = {stack[0] for stack in _stacks if branches.intersection(stack)}
     _stacks.clear()
     for file, line in sorted(changes & conditional):
