@@ -363,17 +363,20 @@ pub(super) fn check_no_overdue_run(
 fn check_no_restored_message(catalog: &Catalog, entry: &QueueEntry) -> Result<(), ApiError> {
     // The handler may already have committed a message's changes to its database, for example if
     // the message was restored from a backup. The database detects such duplicates by message id,
-    // but a move changes the id.
-    let process = entry.attributes.process.as_ref();
-    let process = process.and_then(|name| catalog.processes.get(name));
-    let Some(database) = process.and_then(|it| it.attributes.grants.database.as_ref()) else {
-        return Ok(());
-    };
-    // A restore or a repair changes the store's origin, and the older messages sort first.
+    // but a move changes the id. A restore or a repair changes the store's origin, and the older
+    // messages sort first.
     let store = &catalog.shared.store;
     let oldest = store.earliest(&entry.name, 1, 0)?;
     let oldest = oldest.first().map(|it| it.message.header.id);
     let Some(id) = oldest else {
+        return Ok(());
+    };
+    // The message may reach a database through another queue, so the hold covers every queue.
+    let fix = "The destination would give it a new id, and could not detect that";
+    (catalog.shared.check_accepted(id, "moved", fix))
+        .map_err(|error| refused(&entry.name, error.message))?;
+    let database = process_of(catalog, entry).and_then(|it| it.grants.database.as_ref());
+    let Some(database) = database else {
         return Ok(());
     };
     let event = if id.origin != store.next_id().origin {

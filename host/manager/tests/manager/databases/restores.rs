@@ -449,3 +449,21 @@ fn assert_held_without_its_row(mut bank: Bank) {
     assert_eq!((bank.database.table().len(), bank.rig.depth("in")), (2, 0));
     assert!(bank.rig.alarm("messages-in-doubt").is_none());
 }
+
+#[test]
+fn a_queue_without_a_database_does_not_move_away_from_the_hold_after_a_restore() {
+    let mut bank = restored(None);
+    bank.rig.define("in", &[("process", "forwarder")]);
+    crate::channels::define(&mut bank.rig, "b", &[("url", "https://peer.example")]).unwrap();
+    let order = oncue_manager::contract::home::MoveOrder {
+        to: "b".parse().unwrap(),
+        leave_state: false,
+        reuse_state: false,
+        allow_reorder: false,
+        force: false,
+    };
+    let handle = bank.rig.handle.clone();
+    let moved = bank.rig.ask(handle.homes().move_queue(name("in"), order));
+    let refusal = moved.unwrap_err().message;
+    assert!(refusal.contains("accept-restore"), "{refusal}");
+}
