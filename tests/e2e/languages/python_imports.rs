@@ -315,7 +315,9 @@ def guarded():
     if os.getenv("RATES_MODE"): return
     bus.guarded = True # warns
 guarded()
-bus.late = 1"#;
+from decimal import *
+getcontext().prec = 6 # warns
+bus.late = 1 # warns"#;
 
 const LIVE_INSTANCE: &str = r##"
 import bus, decimal, os

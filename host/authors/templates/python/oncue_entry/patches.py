@@ -1,9 +1,10 @@
-"""Warns of conditional changes to libraries. The build has no environment variables, so it may
-take a branch that an instance does not take, and libraries are not imported again.
+"""Warns of changes to libraries that follow the read of a variable. The build has no environment
+variables, so it may make other changes than an instance, and libraries are not imported again.
 
 The changes are deliberately not undone, because restoring part of a library's state corrupts it."""
 
 import ast
+import builtins
 import sys
 from collections.abc import Iterator
 from types import FrameType
@@ -16,8 +17,8 @@ HARMLESS = ("oncue.", "os.environ.", "os.environ[")
 
 # A file and a line number.
 Place = tuple[str, int]
-# The project's call stack, innermost first, at each line that ran after it read a variable.
-_stacks: set[tuple[Place, ...]] = set()
+# The project's lines that ran after it read a variable.
+_lines: set[Place] = set()
 
 
 def _own_frames(frame: FrameType | None) -> Iterator[FrameType]:
@@ -30,13 +31,8 @@ def _own_frames(frame: FrameType | None) -> Iterator[FrameType]:
 def _trace(frame: FrameType, event: str, _: object) -> Any:
     if frame.f_globals.get("__name__") not in imports.own:
         return None
-    callers = [(it.f_code.co_filename, it.f_lineno) for it in _own_frames(frame.f_back)]
-
-    def note_line(frame: FrameType, event: str, _: object) -> Any:
-        _stacks.add(((frame.f_code.co_filename, frame.f_lineno), *callers))
-        return note_line
-
-    return note_line(frame, event, None)
+    _lines.add((frame.f_code.co_filename, frame.f_lineno))
+    return _trace
 
 
 def watch(frame: FrameType) -> None:
@@ -63,6 +59,14 @@ def _library_names(tree: ast.AST) -> Iterator[tuple[str, str]]:
 def _changes(tree: ast.AST) -> Iterator[int]:
     """Yields lines that set or delete part of a library, or discard a library call's result."""
     libraries = dict(_library_names(tree))
+    if starred := libraries.get("*"):
+        # A name that the module does not bind itself comes from `import *`.
+        nodes = list(ast.walk(tree))
+        names = [it for it in nodes if isinstance(it, ast.Name)]
+        bound: set[object] = {it.id for it in names if isinstance(it.ctx, ast.Store)}
+        bound |= vars(builtins).keys()
+        bound |= {getattr(it, field, None) for it in nodes for field in ("name", "asname", "arg")}
+        libraries |= {it.id: starred[:-1] + it.id for it in names if it.id not in bound}
     for node in ast.walk(tree):
         match node:
             case ast.Call(ast.Name("setattr" | "delattr"), [target, *_]):
@@ -83,30 +87,16 @@ def _changes(tree: ast.AST) -> Iterator[int]:
                 yield root.lineno
 
 
-def _conditional_lines(tree: ast.AST) -> Iterator[int]:
-    """Yields the lines in a branch, a loop or a `try`, and those that follow an early `return`."""
-    for node in ast.walk(tree):
-        if isinstance(node, (ast.If, ast.Match, ast.Try, ast.While, ast.For)):
-            yield from range(node.lineno, (node.end_lineno or 0) + 1)
-        elif isinstance(node, ast.FunctionDef):
-            end = node.end_lineno or 0
-            returns = (it.lineno for it in ast.walk(node) if isinstance(it, ast.Return))
-            yield from range(min(returns, default=end) + 1, end + 1)
-
-
 def warnings() -> Iterator[str]:
-    """Yields a warning for each change to a library that ran conditionally."""
-    files = {file for stack in _stacks for file, _ in stack}
+    """Yields a warning for each change to a library that ran after a variable was read."""
+    files = {file for file, _ in _lines}
     changes: set[Place] = set()
-    branches: set[Place] = set()
     for spec, code in imports.own.values():
         if (file := code.co_filename) in files:
-            tree = ast.parse(spec.loader.get_data(file))
-            changes.update((file, line) for line in _changes(tree))
-            branches.update((file, line) for line in _conditional_lines(tree))
-    conditional = {stack[0] for stack in _stacks if branches.intersection(stack)}
-    _stacks.clear()
-    for file, line in sorted(changes & conditional):
+            changes.update((file, it) for it in _changes(ast.parse(spec.loader.get_data(file))))
+    changes &= _lines
+    _lines.clear()
+    for file, line in sorted(changes):
         yield (
             f"warning: {file.removeprefix(imports.PROJECT)}:{line}: the build ran this line "
             "without environment variables, and any change that it made to a library stays in "
