@@ -51,6 +51,7 @@ mod remote;
 mod repeats;
 mod replay;
 mod replies;
+mod request_doubts;
 mod request_versions;
 mod requests;
 mod resends;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use oncue_core::admission::Resources;
-use oncue_core::outcome::{CallEnd, Failure, Outcome};
+use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::time::Millis;
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::{Edit, OriginalAction::Remove};
@@ -20,14 +20,14 @@ use crate::values::{name, plain, request, text, trapped};
 type Answer = Result<Arc<Delivered>, PortError>;
 
 /// An asking queue `ask` and an answering queue `serve`, both in trigger style.
-fn two(config: ManagerConfig) -> Rig {
+pub(crate) fn two(config: ManagerConfig) -> Rig {
     let mut rig = Rig::with(config);
     rig.trigger_plugin("ask", &[("grants.put", "serve")], &[("ask", &[])]);
     rig.trigger_plugin("serve", &[], &[("serve", &[])]);
     rig
 }
 
-fn slots(slots: u32) -> ManagerConfig {
+pub(crate) fn slots(slots: u32) -> ManagerConfig {
     ManagerConfig {
         capacity: Resources {
             slots,
@@ -37,13 +37,16 @@ fn slots(slots: u32) -> ManagerConfig {
     }
 }
 
-fn asks(task: &Arc<TaskSession>, wait: Millis) -> std::pin::Pin<Box<impl Future<Output = Answer>>> {
+pub(crate) fn asks(
+    task: &Arc<TaskSession>,
+    wait: Millis,
+) -> std::pin::Pin<Box<impl Future<Output = Answer>>> {
     let task = Arc::clone(task);
     Box::pin(async move { task.request(plain("serve", "question"), wait).await })
 }
 
 /// The answering handler: one message, one answer to where it is wanted.
-fn serve(rig: &mut Rig) {
+pub(crate) fn serve(rig: &mut Rig) {
     let task = rig.task_of("serve");
     let Got::Message(question) = rig.get(&task) else {
         panic!("a question is there");
@@ -95,100 +98,6 @@ fn a_request_is_answered_while_its_task_waits_without_a_slot() {
         assert_eq!(rig.depth(queue), 0, "{queue}");
     }
     rig.assert_ledger_empty();
-}
-
-#[test]
-fn a_deferral_after_a_request_raises_an_alarm() {
-    for is_answered in [true, false] {
-        let mut rig = two(slots(2));
-        rig.put("ask", "one");
-        let asker = rig.next_task();
-        rig.got(&asker);
-        let mut asking = asks(&asker, 1_000);
-        assert!(rig.poll(&mut asking).is_none());
-        rig.settle();
-        match is_answered {
-            true => serve(&mut rig),
-            false => rig.advance(1_000),
-        }
-        assert_eq!(rig.ask(asking).is_ok(), is_answered);
-        rig.end(&asker, CallEnd::Failed(Failure::Defer(60_000)));
-        rig.advance(2_000);
-        assert!(rig.alarm("request-in-doubt").is_some());
-    }
-}
-
-#[test]
-fn an_expiry_raises_an_alarm_only_after_a_request() {
-    use oncue_core::declared::ArgumentValue::Text;
-
-    for (has_asked, has_exchange) in [(true, false), (true, true), (false, false), (false, true)] {
-        let mut rig = Rig::with(slots(2));
-        if has_exchange {
-            let arguments = [
-                ("x-dead-letter-exchange", Text("")),
-                ("x-dead-letter-routing-key", Text("wait")),
-            ];
-            rig.define("wait", &[]);
-            crate::declared::declare(&mut rig, "ask", &arguments);
-        }
-        rig.trigger_plugin("ask", &[("grants.put", "serve")], &[("ask", &[])]);
-        rig.trigger_plugin("serve", &[], &[("serve", &[])]);
-        let options = PutOptions {
-            expiry: Some(5_000),
-            ..PutOptions::default()
-        };
-        rig.put_with("ask", "one", options);
-        let asker = rig.next_task();
-        rig.got(&asker);
-        if has_asked {
-            let mut asking = asks(&asker, 1_000);
-            assert!(rig.poll(&mut asking).is_none());
-            rig.settle();
-            serve(&mut rig);
-            rig.ask(asking).unwrap();
-        }
-        let (reason, after) = ("the ledger is down".to_owned(), Some(60_000));
-        rig.end(&asker, CallEnd::Failed(Failure::Retry { reason, after }));
-        (0..4).for_each(|_| rig.advance(2_000));
-        assert_eq!(rig.depth("ask"), 0);
-        assert_eq!(rig.alarm("request-in-doubt").is_some(), has_asked);
-    }
-}
-
-#[test]
-fn a_first_request_is_in_doubt_if_its_message_predates_a_repair() {
-    use oncue_core::unit_of_work::{Put, Unit};
-
-    for is_old in [true, false] {
-        let mut rig = two(slots(2));
-        rig.define("model", &[]);
-        rig.put("model", "one");
-        let mut header = rig.browse("model").remove(0).message.header;
-        header.id = rig.memory.next_id();
-        header.id.origin ^= u32::from(is_old);
-        let put = Put {
-            queue: name("ask"),
-            header,
-            body: "one".into(),
-            due: None,
-            dead_letter: None,
-            key: None,
-            max_depth: None,
-        };
-        let unit = Unit {
-            puts: vec![put],
-            ..Unit::default()
-        };
-        rig.memory.commit(unit).wait().unwrap();
-        rig.settle();
-        let asker = rig.task_of("ask");
-        rig.got(&asker);
-        assert!(rig.poll(&mut asks(&asker, 1_000)).is_none());
-        rig.advance(2_000);
-        let alarm = rig.alarm("request-in-doubt");
-        assert_eq!(alarm.is_some(), is_old);
-    }
 }
 
 #[test]
