@@ -90,6 +90,11 @@ impl Contents {
             if found != expected {
                 return Err(format!("{label} is {found:?}, not {expected:?}"));
             }
+            // This is the only trace of a batch in which a dead letter expired.
+            let expires = message.header.expires;
+            if expires.is_some() != entry.lifetime().is_some() {
+                return Err(format!("{label} has the wrong expiry time, {expires:?}"));
+            }
             if *body != entry.letter.body() {
                 return Err(format!("{label} has another body"));
             }

@@ -50,8 +50,13 @@ impl Entry {
         }
     }
 
+    /// Returns how long after its put the message expires, or `None` if it never does.
+    pub(crate) fn lifetime(&self) -> Option<Millis> {
+        self.letter.expiry.filter(|_| !self.is_outlived)
+    }
+
     pub(crate) fn has_expired(&self, now: Millis) -> bool {
-        let life = self.letter.expiry.filter(|_| !self.is_outlived);
+        let life = self.lifetime();
         life.is_some_and(|life| self.put_time + life <= now)
     }
 
