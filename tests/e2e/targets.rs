@@ -48,3 +48,24 @@ fn an_open_circuit_is_shown_everywhere_and_obeys_the_command_line() {
     host.wait_for_depth("mail", 2);
     assert_eq!(host.depth("traps"), 7);
 }
+
+#[test]
+fn a_queue_that_leaves_a_shared_target_warns_of_the_limits_that_it_takes_along() {
+    let home = Dirs::new();
+    let host = home.start();
+    host.define(
+        "refunds",
+        json!({"target": {"name": "bank", "max-tasks": 2}}),
+    );
+    let limits = json!({"name": "bank", "breaker": "on", "rate": "5/s", "max-tasks": 4});
+    for (target, line, is_warned) in [
+        (&limits, "queue delete payments", true),
+        (&json!({"name": "bank"}), "queue delete payments", false),
+        (&limits, "queue alter payments target.name=shop", true),
+    ] {
+        host.define("payments", json!({ "target": target }));
+        let (code, _, talk) = oncue(&host, &Vec::from_iter(line.split(' ')));
+        let warning = "set (rate, breaker). This affects these queues: refunds";
+        assert_eq!((code, talk.contains(warning)), (0, is_warned), "{talk}");
+    }
+}

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use oncue_api_types::client::{BindingsPage, ExchangesPage, PluginView, PluginsPage, QueuesPage};
+use oncue_api_types::client::{
+    BindingsPage, ExchangesPage, PluginView, PluginsPage, QueuesPage, TargetView, TargetsView,
+};
 use oncue_core::amqp;
 use oncue_core::code::Code;
 use oncue_core::definition::Pattern;
@@ -99,6 +101,50 @@ pub(super) fn warn_of_dead_letter_sources(
     let fix = "dead letters from those queues may be dropped unless that exchange routes them to \
         another queue";
     warn(context, found, &problem, fix);
+}
+
+/// Returns the target that `queue` shares with other queues, or `None` if the query fails.
+pub(super) fn shared_target(context: &Context, queue: &str) -> Option<TargetView> {
+    let is_shared = |it: &TargetView| it.queues.len() > 1 && it.queues.iter().any(|it| it == queue);
+    targets(context).find(is_shared)
+}
+
+fn targets(context: &Context) -> impl Iterator<Item = TargetView> {
+    let view = context
+        .client
+        .read::<TargetsView>(Request::get(&["targets"]));
+    view.into_iter().flat_map(|it| it.targets)
+}
+
+/// Warns if `queue` has left the target `before`, and the remaining queues have lost a limit.
+pub(super) fn warn_of_lost_limits(context: &Context, queue: &str, before: Option<TargetView>) {
+    let Some(before) = before else { return };
+    let has_left =
+        |it: &TargetView| it.name == before.name && !it.queues.iter().any(|it| it == queue);
+    let Some(after) = targets(context).find(has_left) else {
+        return;
+    };
+    let changes = [
+        ("max-tasks", after.max_tasks != before.max_tasks),
+        ("rate", after.rate != before.rate),
+        ("breaker", after.circuit == "off" && before.circuit != "off"),
+    ];
+    let lost = Vec::from_iter(changes.iter().filter(|it| it.1).map(|it| it.0));
+    if !lost.is_empty() {
+        let problem = format!(
+            "target \"{name}\" no longer has the limits that queue \"{queue}\" set ({lost}). This \
+             affects these queues",
+            name = after.name,
+            lost = lost.join(", ")
+        );
+        let fix = "to keep the limits, set them on one of those queues";
+        warn(
+            context,
+            Ok(after.queues.into_iter().collect()),
+            &problem,
+            fix,
+        );
+    }
 }
 
 /// Warns that the deletion of a queue has removed its bindings to `exchanges`.

@@ -310,8 +310,10 @@ fn alter(context: &Context, args: &AlterQueueArgs) -> Result<(), Failure> {
     let (path, whom) = (["queues", name], format!("queue \"{name}\""));
     let resets = Some(args.reset.as_slice());
     let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, resets)?;
+    let target = (patch.body.get("target")).and_then(|_| dangling::shared_target(context, name));
     let answer = context.client.ask(Request::patch(&path, &patch.body))?;
     patch.warn(context, &decode::<QueueView>(&answer)?.warnings);
+    dangling::warn_of_lost_limits(context, name, target);
     dangling::warn_of_missing_backout_queue(context, &patch.body);
     done(context, &answer, &format!("{whom} {}", patch.outcome()))
 }
@@ -325,6 +327,7 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
     let scope = local_deletion_note(context, name).unwrap_or_default();
     // The bindings are deleted with the queue.
     let exchanges = dangling::exchanges_of(context, name);
+    let target = dangling::shared_target(context, name);
     let request = Request::delete(&["queues", name]).query("force", args.force.then_some(true));
     let answer = bulk::ask(context, request, "deleting", name).map_err(|failure| {
         if args.force || failure.code != Some(Code::QueueNotEmpty) {
@@ -344,6 +347,7 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
         &answer,
         &format!("queue \"{name}\" is deleted{scope}"),
     )?;
+    dangling::warn_of_lost_limits(context, name, target);
     dangling::warn_of_backouts(context, name);
     dangling::warn_of_dead_letter_sources(context, name, &exchanges);
     dangling::warn_of_removed_bindings(context, exchanges);

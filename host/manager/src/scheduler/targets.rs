@@ -103,7 +103,7 @@ impl Targets {
         let Some(before) = before else { return };
         let left = before.lock().name().clone();
         if name.as_ref() != Some(&left) {
-            before.lock().set_queue(queue, None, now);
+            remove_queue(&mut before.lock(), queue, now);
             self.refresh(cx, &left, now);
             if before.lock().queues().len() == 0 {
                 self.by_name.remove(&left);
@@ -206,6 +206,21 @@ impl Targets {
                 .map(|target| target_view(shared, &target.lock(), now))
                 .collect(),
         }
+    }
+}
+
+/// Removes `queue` from `target`, and logs a warning if the remaining queues lose a limit.
+fn remove_queue(target: &mut Target, queue: &QueueName, now: Timestamp) {
+    let limits = |it: &Target| (it.limits().max_tasks, it.limits().rate, it.limits().breaker);
+    let before = limits(target);
+    target.set_queue(queue, None, now);
+    if target.queues().len() > 0 && limits(target) != before {
+        tracing::warn!(
+            "target \"{name}\" no longer has the limits that queue \"{queue}\" set, because that \
+             queue was deleted or has another target. To keep the limits, set them on one of the \
+             target's other queues (see \"oncue target list\")",
+            name = target.name()
+        );
     }
 }
 
