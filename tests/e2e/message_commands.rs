@@ -168,6 +168,27 @@ fn a_resend_warns_about_an_unset_property_that_the_original_lacks() {
 }
 
 #[test]
+fn a_resend_warns_about_a_dropped_expiry_and_a_kept_compression_label() {
+    let (_home, host) = with_queues();
+    let (gzip, utf8) = ("amqp-content-encoding=gzip", "amqp-content-encoding=UTF-8");
+    let unset = "--body y --unset amqp-content-encoding";
+    for (put, edit, warning) in [
+        (["--expiry", "1h"], "--body y", Some("expiry time")),
+        (["--expiry", "1h"], "--expiry 2h", None),
+        (["--property", gzip], "--body y", Some("encoding \"gzip\"")),
+        (["--property", gzip], "--priority 1", None),
+        (["--property", gzip], unset, None),
+        (["--property", utf8], "--body y", None),
+    ] {
+        let id = done(&host, &["put", "q", "x", put[0], put[1]]);
+        let line = format!("message resend q {} --remove {edit}", id.trim());
+        let (code, _, talk) = oncue(&host, &Vec::from_iter(line.split(' ')));
+        let is_warned = talk.contains(warning.unwrap_or("warning"));
+        assert_eq!((code, is_warned), (0, warning.is_some()), "{line}: {talk}");
+    }
+}
+
+#[test]
 fn raw_with_json_output_warns_about_the_ignored_option() {
     let (_home, host) = with_queues();
     let id = host.put("q", b"x");

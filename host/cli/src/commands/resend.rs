@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Context as _;
 use oncue_api_types::client::{MessageJson, Property, Resent};
-use oncue_core::amqp::Publication;
+use oncue_core::amqp::{CONTENT_ENCODING, Publication};
 use oncue_core::channel::envelope;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::names::QueueName;
@@ -18,6 +18,9 @@ use serde_json::{Map, Value, json};
 use super::{Context, put};
 use crate::args::messages::ResendArgs;
 use crate::client::{Request, decode};
+
+/// The content encodings that say that a body is not compressed.
+const PLAIN_ENCODINGS: [&str; 5] = ["", "identity", "binary", "utf-8", "utf8"];
 
 pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
     check_unset(&put::fields_json(&args.fields)?, &args.unset)?;
@@ -190,6 +193,31 @@ fn warn_of_order(context: &Context, original: Option<&MessageJson>) {
     }
 }
 
+/// Warns if the copy lacks the expiry time of `original`, or has a new body that keeps the
+/// original's compression label.
+fn warn_of_headers(context: &Context, args: &ResendArgs, original: &MessageJson, is_edited: bool) {
+    if original.expires.is_some() && args.fields.expiry.is_none() {
+        context.screen.say(
+            "warning: the copy does not inherit the original's expiry time, so it can be handled \
+             after that time. To limit its lifetime, resend with --expiry",
+        );
+    }
+    let mut given = args.fields.property.iter().map(|(name, _)| name);
+    let is_chosen = given.any(|it| it == CONTENT_ENCODING)
+        || args.unset.iter().any(|it| it == CONTENT_ENCODING);
+    if let Some(Property::One(encoding)) = original.properties.get(CONTENT_ENCODING)
+        && is_edited
+        && !is_chosen
+        && !PLAIN_ENCODINGS.contains(&encoding.to_ascii_lowercase().as_str())
+    {
+        context.screen.say(&format!(
+            "warning: the copy has a new body, but keeps the content encoding {encoding:?}. \
+             Consumers cannot read a body that is not in that encoding. To drop the encoding, \
+             resend with --unset {CONTENT_ENCODING}"
+        ));
+    }
+}
+
 fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(), Failure> {
     let (queue, id) = (args.message.queue.as_str(), args.message.id.to_string());
     put::warn_of_zero_expiry(context, args.fields.expiry.as_deref());
@@ -200,6 +228,7 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     if let Some(to) = &args.to {
         edit["to"] = to.as_str().into();
     }
+    let is_edited = body.is_some();
     match body.map(String::from_utf8) {
         Some(Ok(text)) => edit["body"] = text.into(),
         Some(Err(binary)) => edit["body-base64"] = to_base64(binary.as_bytes()).into(),
@@ -224,6 +253,9 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     }
     if answer["repeated"] != true {
         warn_of_order(context, before.as_ref());
+        if let Some(original) = &before {
+            warn_of_headers(context, args, original, is_edited);
+        }
     }
     let record = before.and_then(|it| it.dead_letter);
     if record.is_some_and(|it| it.resent) && answer["repeated"] != true {

@@ -24,7 +24,8 @@ pub const EXCHANGE: &str = "amqp-exchange";
 /// The property that shows the routing key with which a message was published.
 pub const ROUTING_KEY: &str = "amqp-routing-key";
 
-const CONTENT_ENCODING: &str = "amqp-content-encoding";
+/// The property that shows a message's AMQP `content-encoding`.
+pub const CONTENT_ENCODING: &str = "amqp-content-encoding";
 const MESSAGE_ID: &str = "amqp-message-id";
 const TIMESTAMP: &str = "amqp-timestamp";
 const TYPE: &str = "amqp-type";
