@@ -22,6 +22,7 @@ mod history;
 pub(crate) mod homes;
 pub mod in_flight;
 pub(crate) mod lease_end;
+pub(crate) mod lost_marks;
 mod manifest_backouts;
 mod moved_puts;
 pub(crate) mod own_name;

@@ -31,9 +31,9 @@ use crate::contract::error::ApiError;
 use crate::queues::QueueState;
 use crate::queues::databases::intent;
 use crate::queues::in_flight::{Mark, with_full_names};
-use crate::queues::revision_base;
 use crate::queues::state_expiry::GUARD_ROW;
 use crate::queues::versions::AMQP_ROW;
+use crate::queues::{lost_marks, revision_base};
 use crate::tasks::request_marks;
 
 /// The maximum number of parsed queue definitions to cache at startup. The cache avoids parsing
@@ -96,6 +96,8 @@ impl Manager {
             let mut staged = self.stage_unconfirmed_homes();
             staged.unit.records.extend(self.schedules.distrust_all());
             staged.unit.writes.extend(self.mark_unused_channels());
+            let store = &*self.shared.store;
+            staged.unit.writes.push(lost_marks::cover_all(store));
             let done = delete_row(RecordKind::Host, LOSS_ACCEPTED_ROW.to_owned());
             staged.unit.records.push(done);
             self.carry_out_now(staged).await?;

@@ -23,7 +23,7 @@ use crate::contract::home::{
 };
 use crate::contract::transfer::{Carried, CarriedKey, TransferAnswer};
 use crate::queues::redriven::mark_redriven;
-use crate::queues::{ManagerState, Phase};
+use crate::queues::{ManagerState, Phase, lost_marks};
 use crate::tasks::channel::Sender;
 use crate::tasks::request_marks::is_marked;
 
@@ -220,6 +220,8 @@ impl Mover {
                 let why = request_stall(&self.shared, &self.queue, header.id);
                 return Err(MoveDelay::Fault(why));
             }
+            cargo.has_restored =
+                cargo.has_restored || lost_marks::may_be_lost(&**store, &self.queue, header.id)?;
             shipped.push(Shipped(header.id, header.put_time));
             cargo.messages.push(self.pack(found, self.shared.now())?);
         }

@@ -10,6 +10,7 @@ use oncue_store::{KnownKey, StoreError};
 use super::request_keys::{self, Requester, ShortHash, handler_digest};
 use super::session::LiveSession;
 use crate::contract::port::PortError;
+use crate::queues::lost_marks;
 use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::request_marks::RequestMark;
 use crate::tasks::request_positions::{RequestPositions, SentRequest};
@@ -100,13 +101,14 @@ impl LiveSession {
 
     /// Reports the first recorded request for the message `input` if that message predates a
     /// restore or a repair, which may have lost the record of an earlier request.
-    pub(super) fn check_first_request(&self, input: MessageId) {
-        // A restore or a repair changes the store's origin. The attempt counts prove nothing,
-        // because a redrive resets them and a clean stop adds none.
-        if input.origin != self.shared.store.next_id().origin {
+    pub(super) fn check_first_request(&self, input: MessageId) -> Result<(), StoreError> {
+        // The attempt counts prove nothing, because a redrive resets them and a clean stop adds
+        // none.
+        if lost_marks::may_be_lost(&*self.shared.store, &self.spec.queue, input)? {
             let problem = "a restore or a repair may have lost the record of an earlier request";
             self.report_doubt(input, problem);
         }
+        Ok(())
     }
 
     /// Fails if the request must not get the reply to the earlier request `known`. If it gets that

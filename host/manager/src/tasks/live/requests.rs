@@ -367,7 +367,7 @@ impl LiveSession {
         self.shared.failing.doubtful_requests.note_use();
         match mark.first_expiry(|digest| requester.is_own(digest)) {
             None => {
-                self.check_first_request(input);
+                self.check_first_request(input)?;
                 mark.add(&digest, now.after(REQUEST_KEY_LIFE));
             }
             Some(until) if now < until => {}

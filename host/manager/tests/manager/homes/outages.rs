@@ -157,7 +157,7 @@ fn restore_a(net: &mut Net) {
     restart_a_with(net, RESTORED_ROW);
 }
 
-fn restart_a_with(net: &mut Net, record: &str) {
+pub(super) fn restart_a_with(net: &mut Net, record: &str) {
     let record = RecordChange {
         kind: RecordKind::Host,
         name: record.to_owned(),

@@ -6,7 +6,9 @@ use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::tasks::TaskSession;
+use oncue_store::backup::LOSS_ACCEPTED_ROW;
 
+use super::outages::restart_a_with;
 use super::{A, B, C, Net, refused, to};
 use crate::channels::DEAD;
 use crate::values::{name, plain, retry};
@@ -161,4 +163,34 @@ fn a_dead_letter_that_has_sent_a_request_does_not_go_to_a_remote_backout_queue()
     net.run(5);
     assert_eq!(net.at[A].bodies(DEAD), ["m"]);
     assert_eq!(net.at[B].depth("failed"), 0);
+}
+
+#[test]
+fn a_first_request_is_in_doubt_after_an_accepted_loss_even_if_the_queue_has_moved() {
+    for (site, is_old) in [(A, true), (A, false), (B, true), (B, false)] {
+        let mut net = Net::new();
+        if is_old {
+            net.at[A].put("q", "m");
+        }
+        restart_a_with(&mut net, LOSS_ACCEPTED_ROW);
+        net.run(12);
+        if !is_old {
+            net.at[A].put("q", "m");
+        }
+        if site == B {
+            net.order(A, to(B)).unwrap();
+            net.finish();
+        }
+        net.crash(site);
+        net.at[site].define("service", &[]);
+        net.at[site].trigger_plugin("p", &[("grants.put", "service")], &[("q", &[])]);
+        net.until(|net| net.at[site].waiting() > 0);
+        let task = net.at[site].task_of("q");
+        net.at[site].got(&task);
+        let mut asking = Box::pin(task.request(plain("service", "question"), 60_000));
+        assert!(net.at[site].poll(&mut asking).is_none());
+        net.run(3);
+        let alarm = net.at[site].alarm("request-in-doubt");
+        assert_eq!(alarm.is_some(), is_old, "at {site}");
+    }
 }
