@@ -9,7 +9,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, Unit};
 
 use super::holds::users_of;
-use super::safeguards::{unmet_precautions, would_discard};
+use super::precautions::{unmet_precautions, would_discard};
 use super::{HomeTable, MAX_MOVES, MoveRow};
 use crate::contract::error::ApiError;
 use crate::contract::home::{HomeAnswer, MoveStep};

@@ -12,7 +12,8 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
 use super::MAX_MOVES;
-use super::safeguards::{check_no_overdue_run, plugin_with_state, precautions_of, refused};
+use super::precautions::plugin_with_state;
+use super::safeguards::{check_no_overdue_run, precautions_of, refused};
 use super::settings::MoveSettings;
 use super::strays::removal;
 use crate::contract::error::ApiError;

@@ -24,6 +24,7 @@ mod commands;
 pub(super) mod holds;
 mod leaving;
 pub(crate) mod mover;
+mod precautions;
 mod restored;
 mod safeguards;
 mod settings;

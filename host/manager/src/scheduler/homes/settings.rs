@@ -6,9 +6,8 @@ use oncue_core::names::ManagerName;
 use oncue_core::queue_table::QueueEntry;
 use serde::{Deserialize, Serialize};
 
-use super::safeguards::{
-    effective_attributes, held_version, plugin_with_state, process_of, refused,
-};
+use super::precautions::{effective_attributes, held_version, plugin_with_state, process_of};
+use super::safeguards::refused;
 use crate::contract::error::ApiError;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::targets::Targets;
