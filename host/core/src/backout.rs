@@ -10,6 +10,7 @@ mod unit;
 
 pub use self::unit::{Blame, UnitLimit, after_failed_unit, blame, charged_by_interruption};
 use crate::canary::canary;
+use crate::channel::envelope;
 use crate::definition::{QueueAttributes, Retry, Usage};
 use crate::message::{Attempts, DeadLetter, DeadLetterReason, Message};
 use crate::names::{ProcessName, QueueName};
@@ -155,17 +156,38 @@ impl Decision {
 
 /// Carries the earlier failure history of `message` into `disposition`, if the disposition
 /// dead-letters the message again.
+///
+/// Parks the message instead if it [blocks its group](blocks_group) from the dead-letter queue,
+/// because a move would unblock the group.
 #[must_use]
 pub fn inheriting(mut disposition: Disposition, message: &Message) -> Disposition {
     if let Disposition::Move {
         record: Some(record),
+        attempts,
         ..
     } = &mut disposition
         && let Some(earlier) = &message.dead_letter
     {
+        let header = &message.header;
+        let has_group = header.group.is_some() || envelope::group(header).is_some();
+        if has_group && record.queue.is_dead_letter() && blocks_group(earlier) {
+            return Disposition::Park(*attempts);
+        }
         record.inherit(earlier);
     }
     disposition
+}
+
+/// Returns whether a message with this `record` keeps a channel from delivering the rest of its
+/// group while it is on the dead-letter queue.
+#[must_use]
+pub fn blocks_group(record: &DeadLetter) -> bool {
+    use DeadLetterReason::{HopLimit, NotPermitted, Undeliverable};
+
+    // A message that was redriven and then failed in a handler was already delivered in order.
+    matches!(record.reason, Undeliverable | NotPermitted | HopLimit)
+        && !record.expired
+        && !record.resent
 }
 
 /// Decides what happens to one message after its attempt failed.

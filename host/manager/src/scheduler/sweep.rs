@@ -12,7 +12,7 @@ use oncue_core::backout::{self, Case, Culprit};
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::Settle;
+use oncue_core::unit_of_work::{Disposition, Settle};
 use oncue_store::{Browse, MessageState};
 
 use super::context::Context;
@@ -192,7 +192,8 @@ pub(super) fn retry_parked(cx: &mut Context, notes: &mut Notes, queue: &QueueNam
             random: 0,
         };
         let sequence = id.sequence;
-        match backout::from_parked(&case).map(|it| backout::inheriting(it, &message)) {
+        let moved = backout::from_parked(&case).map(|it| backout::inheriting(it, &message));
+        match moved.filter(|it| !matches!(it, Disposition::Park(_))) {
             Some(disposition) => {
                 cx.shared.metrics.moved(&disposition);
                 settles.push(Settle {

@@ -11,6 +11,7 @@ mod row;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use oncue_core::backout::blocks_group;
 use oncue_core::message::{DeadLetterReason, Header, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::Unit;
@@ -75,14 +76,10 @@ pub(crate) struct Blocker {
 /// - It has not expired.
 /// - It has not been resent.
 fn blocker_of(shared: &ManagerState, id: MessageId) -> Result<Option<Blocker>, StoreError> {
-    use DeadLetterReason::{HopLimit, NotPermitted, Undeliverable};
-
     let found = shared.store.find(&QueueName::dead_letter(), id)?;
-    // A message that was redriven and then failed in a handler was already delivered in order.
     Ok(found
         .and_then(|found| found.message.dead_letter)
-        .filter(|record| !record.expired && !record.resent)
-        .filter(|record| matches!(record.reason, Undeliverable | NotPermitted | HopLimit))
+        .filter(|record| blocks_group(record))
         .map(|record| Blocker {
             id,
             reason: record.reason,

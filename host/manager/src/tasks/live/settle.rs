@@ -90,22 +90,18 @@ impl LiveSession {
         }
         let attempts = Vec::from_iter(members.iter().map(|it| it.message.attempts));
         let decisions = backout::after_failed_unit(&case, &attempts, &trouble);
-        for (member, decision) in members.iter().zip(&decisions) {
+        let decide = |(decision, member): (Decision, &Arc<Delivered>)| {
+            let decision = decision.inheriting(&member.message);
             if decision.is_parked() {
                 self.shared
                     .alarm_parked(&member.queue, member.message.header.id);
             }
-        }
-        decisions
-            .into_iter()
-            .zip(members)
-            .map(
-                |(decision, member)| match decision.inheriting(&member.message) {
-                    Decision::Release => None,
-                    Decision::Settle(disposition) => Some(disposition),
-                },
-            )
-            .collect()
+            match decision {
+                Decision::Release => None,
+                Decision::Settle(disposition) => Some(disposition),
+            }
+        };
+        decisions.into_iter().zip(members).map(decide).collect()
     }
 
     /// Returns the details that a dead letter records about the task that failed: its process,

@@ -2,7 +2,7 @@
 
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::time::Timestamp;
-use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::api::{DeadLetterFilter, GetRequest};
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::status::VisibleQueues;
@@ -55,6 +55,38 @@ fn later_members_of_a_group_stay_behind_its_overflow_until_that_is_redriven() {
     assert_eq!(arrived(&berlin, "orders"), all);
     let rows = berlin.store.state_keys("oncue/blocked-groups", None, 1);
     assert_eq!(rows.unwrap().len(), 0);
+}
+
+#[test]
+fn a_dead_letter_that_blocks_its_group_does_not_leave_for_a_backout_queue() {
+    let (mut paris, mut berlin) = pair();
+    berlin.rig.define("orders", &[("put", "disabled")]);
+    berlin.rig.define("failed", &[]);
+    send(&mut paris, "1", "g", &mut berlin);
+    paris.rig.put("orders@berlin", "no group");
+    paris.send_to(&mut berlin);
+    let backout = [("backout-threshold", "1"), ("backout-queue", "failed")];
+    berlin.rig.define(DEAD, &backout);
+    let handle = berlin.rig.handle.clone();
+    let leased = berlin.rig.drive(handle.leases().get(GetRequest {
+        queue: name(DEAD),
+        wait: 0,
+        max: 2,
+        lease: 60_000,
+        id: None,
+        correlation_id: None,
+    }));
+    for it in leased.unwrap() {
+        let nack = handle.leases().nack(it.token, None, None);
+        berlin.rig.drive(nack).unwrap();
+    }
+    (0..3).for_each(|_| berlin.rig.advance(60_000));
+    assert_eq!(arrived(&berlin, "failed"), ["no group"]);
+    berlin.rig.define("orders", &[("put", "enabled")]);
+    send(&mut paris, "2", "g", &mut berlin);
+    assert_eq!(arrived(&berlin, DEAD), ["1", "2"]);
+    assert_eq!(berlin.redrive(), 2);
+    assert_eq!(arrived(&berlin, "orders"), ["1", "2"]);
 }
 
 #[test]
