@@ -176,6 +176,11 @@ fn a_resend_warns_about_a_dropped_expiry_and_a_kept_compression_label() {
         (["--expiry", "1h"], "--body y", Some("expiry time")),
         (["--expiry", "1h"], "--expiry 2h", None),
         (["--property", gzip], "--body y", Some("encoding \"gzip\"")),
+        (
+            ["--property", &gzip[5..]],
+            "--body y",
+            Some("--unset content-"),
+        ),
         (["--property", gzip], "--priority 1", None),
         (["--property", gzip], unset, None),
         (["--property", utf8], "--body y", None),
@@ -186,6 +191,24 @@ fn a_resend_warns_about_a_dropped_expiry_and_a_kept_compression_label() {
         let is_warned = talk.contains(warning.unwrap_or("warning"));
         assert_eq!((code, is_warned), (0, warning.is_some()), "{line}: {talk}");
     }
+}
+
+#[test]
+fn a_resend_of_an_expired_dead_letter_warns() {
+    let (_home, host) = with_queues();
+    dead_letter(&host, "q", "late", b"x");
+    let mut line: serde_json::Value =
+        serde_json::from_str(&done(&host, &["dlq", "export"])).unwrap();
+    line["dead-letter"]["expired"] = true.into();
+    let (_home, host) = with_queues();
+    assert_eq!(
+        with_input(&host, &["dlq", "import", "-"], &line.to_string()).0,
+        0
+    );
+    let listed = json_of(&host, &["browse", "oncue.dead-letter"]);
+    let id = listed["messages"][0]["id"].as_str().unwrap();
+    let (code, _, talk) = oncue(&host, &["message", "resend", "oncue.dead-letter", id]);
+    assert_eq!((code, talk.contains("has expired")), (0, true), "{talk}");
 }
 
 #[test]

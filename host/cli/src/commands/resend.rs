@@ -196,25 +196,31 @@ fn warn_of_order(context: &Context, original: Option<&MessageJson>) {
 /// Warns if the copy lacks the expiry time of `original`, or has a new body that keeps the
 /// original's compression label.
 fn warn_of_headers(context: &Context, args: &ResendArgs, original: &MessageJson, is_edited: bool) {
-    if original.expires.is_some() && args.fields.expiry.is_none() {
+    let has_expired = original.dead_letter.as_ref().is_some_and(|it| it.expired);
+    if has_expired {
+        let warning = "warning: the original has expired, but its copy can still be handled";
+        context.screen.say(warning);
+    } else if original.expires.is_some() && args.fields.expiry.is_none() {
         context.screen.say(
             "warning: the copy does not inherit the original's expiry time, so it can be handled \
              after that time. To limit its lifetime, resend with --expiry",
         );
     }
-    let mut given = args.fields.property.iter().map(|(name, _)| name);
-    let is_chosen = given.any(|it| it == CONTENT_ENCODING)
-        || args.unset.iter().any(|it| it == CONTENT_ENCODING);
-    if let Some(Property::One(encoding)) = original.properties.get(CONTENT_ENCODING)
-        && is_edited
-        && !is_chosen
-        && !PLAIN_ENCODINGS.contains(&encoding.to_ascii_lowercase().as_str())
-    {
-        context.screen.say(&format!(
-            "warning: the copy has a new body, but keeps the content encoding {encoding:?}. \
+    // An HTTP put stores the encoding under the name of its header.
+    for property in [CONTENT_ENCODING, "content-encoding"] {
+        let given = args.fields.property.iter().map(|(name, _)| name);
+        let is_chosen = given.chain(&args.unset).any(|it| it == property);
+        if let Some(Property::One(encoding)) = original.properties.get(property)
+            && is_edited
+            && !is_chosen
+            && !PLAIN_ENCODINGS.contains(&encoding.to_ascii_lowercase().as_str())
+        {
+            context.screen.say(&format!(
+                "warning: the copy has a new body, but keeps the content encoding {encoding:?}. \
              Consumers cannot read a body that is not in that encoding. To drop the encoding, \
-             resend with --unset {CONTENT_ENCODING}"
-        ));
+             resend with --unset {property}"
+            ));
+        }
     }
 }
 
