@@ -61,6 +61,7 @@ fn a_queue_that_leaves_a_shared_target_warns_of_the_limits_that_it_takes_along()
     for (target, line, is_warned) in [
         (&limits, "queue delete payments", true),
         (&json!({"name": "bank"}), "queue delete payments", false),
+        (&limits, "queue define payments target.name=post", true),
         (&limits, "queue alter payments target.name=shop", true),
     ] {
         host.define("payments", json!({ "target": target }));

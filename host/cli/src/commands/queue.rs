@@ -286,6 +286,7 @@ fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
     let (path, whom) = (["queues", name], format!("queue \"{name}\""));
     let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, None)?;
+    let target = (patch.body.get("target")).and_then(|_| dangling::shared_target(context, name));
     let answer = context.client.send(Request::put(&path, &patch.body))?;
     let what = if answer.status == 201 {
         "is defined"
@@ -295,6 +296,7 @@ fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
     let view = answer.json()?;
     let queue: QueueView = decode(&view)?;
     patch.warn(context, &queue.warnings);
+    dangling::warn_of_lost_limits(context, name, target);
     dangling::warn_of_missing_backout_queue(context, &patch.body);
     let note = if queue.declaration.is_some() {
         ". An AMQP client declared this queue, so the rules of that declaration (such as a TTL or \
