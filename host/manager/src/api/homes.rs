@@ -24,7 +24,6 @@ use crate::contract::home::{
 };
 use crate::contract::original_put::FirstId;
 use crate::contract::put::MAX_TEXT;
-use crate::queues::lost_marks;
 use crate::scheduler::consumed::consumed_row;
 use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 use crate::scheduler::homes::mover::call;
@@ -299,12 +298,7 @@ impl Homes<'_> {
                 return Err(malformed());
             }
             MoveStep::Part(shipped, cargo) => {
-                let has_restored = cargo.has_restored;
                 let mut unit = unpack(cargo)?;
-                if let Some(last) = unit.puts.last().filter(|_| has_restored) {
-                    let write = lost_marks::cover_queue(&queue, last.header.id);
-                    unit.writes.push(write);
-                }
                 dead_letters = ReceivedDeadLetters::record(shared, &mut unit);
                 MoveStep::Part(shipped, unit)
             }

@@ -100,10 +100,6 @@ pub struct Cargo {
     /// too is set only in [`MoveStep::Keys`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduled_until: Option<Timestamp>,
-    /// Whether some of `messages` predate a restore or a repair, which may have lost the record of
-    /// their handler's requests.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_restored: bool,
 }
 
 /// Identifies a message of a queue that is being moved, by its original id and put time. The id

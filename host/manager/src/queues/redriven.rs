@@ -67,10 +67,14 @@ pub(crate) fn mark_redriven(copy: &mut Header) {
 
 /// Adds the property that makes any queue manager report a message's expiry, if there is room.
 pub(crate) fn mark_properties(properties: &mut Vec<(String, String)>) {
-    if is_marked(properties) {
-        return;
+    if !is_marked(properties) {
+        add_flag(properties, REPORT_EXPIRY);
     }
-    let mark = (REPORT_EXPIRY.to_owned(), "true".to_owned());
+}
+
+/// Adds the property `name` with the value `true`, if there is room.
+pub(super) fn add_flag(properties: &mut Vec<(String, String)>, name: &str) {
+    let mark = (name.to_owned(), "true".to_owned());
     let all = properties.iter().chain([&mark]);
     let bytes: usize = all.map(|(name, value)| name.len() + value.len()).sum();
     // A receiver would dead-letter a message that exceeds the limits.

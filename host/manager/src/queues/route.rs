@@ -14,6 +14,7 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{IdempotencyKey, Put};
 use oncue_store::StoreError;
 
+use super::lost_marks;
 use super::redriven::mark_redriven;
 use super::{ManagerState, QueueState};
 use crate::contract::amqp::own_expiry;
@@ -319,6 +320,7 @@ impl ManagerState {
     pub(crate) fn replacement(&self, message: &Message, queue: QueueName) -> Result<Put, ApiError> {
         let mut header = message.header.clone();
         envelope::keep_correlation(&mut header);
+        lost_marks::carry_over(&*self.store, &mut header)?;
         header.id = self.store.next_id();
         Ok(Put {
             queue,

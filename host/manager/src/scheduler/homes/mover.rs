@@ -220,8 +220,6 @@ impl Mover {
                 let why = request_stall(&self.shared, &self.queue, header.id);
                 return Err(MoveDelay::Fault(why));
             }
-            cargo.has_restored =
-                cargo.has_restored || lost_marks::may_be_lost(&**store, &self.queue, header.id)?;
             shipped.push(Shipped(header.id, header.put_time));
             cargo.messages.push(self.pack(found, self.shared.now())?);
         }
@@ -242,6 +240,7 @@ impl Mover {
         if self.shared.must_report_expiry(&self.queue, &message.header) {
             mark_redriven(&mut message.header);
         }
+        lost_marks::carry_over(&**store, &mut message.header)?;
         envelope::keep_correlation(&mut message.header);
         self.shared.qualify_reply_address(&mut message.header);
         let envelope = Envelope {

@@ -17,6 +17,7 @@ use crate::contract::error::ApiError;
 use crate::contract::transfer::{Batch, Carried};
 use crate::queues::Settler;
 use crate::queues::channel::{SENT, read_row, write_row};
+use crate::queues::lost_marks;
 use crate::queues::own_name;
 use crate::queues::redriven::mark_redriven;
 
@@ -46,13 +47,18 @@ impl Sender<'_> {
             if (self.shared.failing.redriven).covers(&self.channel.queue, &header) {
                 mark_redriven(&mut header);
             }
+            // Of the messages on a transmission queue, only a dead letter can have been handled.
+            let record = carried_record(message);
+            if record.is_some() {
+                lost_marks::carry_over(&*self.shared.store, &mut header)?;
+            }
             envelope::keep_correlation(&mut header);
             self.shared.qualify_reply_address(&mut header);
             let body = self.shared.store.read_body(&message.body, 0, header.size)?;
             let opened = envelope::open(&mut header);
-            messages.extend(opened.map(|envelope| {
-                Carried::new(header, &envelope, body, now).with(carried_record(message), now)
-            }));
+            messages.extend(
+                opened.map(|envelope| Carried::new(header, &envelope, body, now).with(record, now)),
+            );
         }
         let retries = self.channel.attributes().full_retries;
         let overflow = held.first().map(|first| {

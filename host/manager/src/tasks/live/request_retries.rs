@@ -104,7 +104,9 @@ impl LiveSession {
     pub(super) fn check_first_request(&self, input: MessageId) -> Result<(), StoreError> {
         // The attempt counts prove nothing, because a redrive resets them and a clean stop adds
         // none.
-        if lost_marks::may_be_lost(&*self.shared.store, &self.spec.queue, input)? {
+        let is_flagged = (self.unit.lock().taken_input())
+            .is_some_and(|it| lost_marks::is_flagged(&it.delivered.message.header));
+        if is_flagged || lost_marks::predates_loss(&*self.shared.store, input)? {
             let problem = "a restore or a repair may have lost the record of an earlier request";
             self.report_doubt(input, problem);
         }

@@ -194,3 +194,41 @@ fn a_first_request_is_in_doubt_after_an_accepted_loss_even_if_the_queue_has_move
         assert_eq!(alarm.is_some(), is_old, "at {site}");
     }
 }
+
+#[test]
+fn a_dead_letter_from_before_an_accepted_loss_is_flagged_at_another_manager() {
+    for (queue, is_old) in [
+        ("failed", true),
+        ("failed", false),
+        ("q", true),
+        ("q", false),
+    ] {
+        let mut net = Net::new();
+        net.define("failed", &[("home", "b")]);
+        net.at[A].put("q", "m");
+        if is_old {
+            restart_a_with(&mut net, LOSS_ACCEPTED_ROW);
+            net.run(12);
+        }
+        let attributes = [("backout-threshold", "1"), ("backout-queue", "failed")];
+        let attributes = &attributes[..1 + usize::from(queue != "q")];
+        for site in [A, B] {
+            net.at[site].trigger_plugin("p", &[], &[("q", attributes)]);
+        }
+        net.until(|net| net.at[A].waiting() > 0);
+        let task = net.at[A].task_of("q");
+        net.at[A].got(&task);
+        net.at[A].end(&task, retry());
+        if queue == "q" {
+            net.order(A, to(B)).expect("dead letters stay behind");
+            net.finish();
+            let (handle, all) = (net.at[A].handle.clone(), DeadLetterFilter::default());
+            let redriven = net.at[A].ask(handle.dead_letters().redrive(&name(DEAD), &all));
+            assert_eq!(redriven.expect("the store is readable").done, 1);
+        }
+        net.until(|net| net.at[B].depth(queue) == 1);
+        let properties = net.at[B].browse(queue).remove(0).message.header.properties;
+        let is_flagged = properties.iter().any(|(name, _)| name == "oncue-restored");
+        assert_eq!(is_flagged, is_old, "on {queue}");
+    }
+}
