@@ -4,9 +4,14 @@
 //! The id normally identifies such a message, because a restore or a repair changes the origin of
 //! new ids. A shared store can keep its origin, so a stored boundary separates the older ids there.
 //! A message that gets a new id, for example at another queue manager, carries a property instead.
+//!
+//! A message that descends from an older one, such as a handler's output, cannot be identified.
+//! Each queue's first request after a loss therefore stands for all such messages.
 
 use oncue_core::message::{Header, MessageId};
-use oncue_core::unit_of_work::StateWrite;
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_store::{Store, StoreError};
 
 use super::redriven::add_flag;
@@ -15,25 +20,72 @@ use super::redriven::add_flag;
 pub(crate) const RESTORED: &str = "oncue-restored";
 
 const NAMESPACE: &str = "oncue/manager";
+
+/// The key of the latest [`Loss`]. With a slash and a queue's name appended, it is the key of the
+/// latest loss that has been reported for that queue.
 const KEY: &str = "lost-marks";
 
-/// Returns the write that sets the boundary behind every message that `store` has now.
-pub(crate) fn cover_all(store: &dyn Store) -> StateWrite {
-    StateWrite {
-        namespace: NAMESPACE.to_owned(),
-        key: KEY.to_owned(),
-        value: Some(store.next_id().to_string().into_bytes().into()),
+/// How long after a loss a queue's first request is reported, in milliseconds.
+const REPORTED_FOR: Millis = 7 * 24 * 3_600_000;
+
+/// A restore or a loss of commits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Loss {
+    /// The first message id that was issued after the loss.
+    end: MessageId,
+    time: Timestamp,
+}
+
+impl Loss {
+    fn read(store: &dyn Store, key: &str) -> Result<Option<Self>, StoreError> {
+        Ok(store.state(NAMESPACE, key)?.and_then(|(bytes, _)| {
+            let (end, time) = str::from_utf8(&bytes).ok()?.split_once(' ')?;
+            let (end, time) = (end.parse().ok()?, Timestamp(time.parse().ok()?));
+            Some(Self { end, time })
+        }))
     }
+
+    fn write(self, key: String) -> StateWrite {
+        StateWrite {
+            namespace: NAMESPACE.to_owned(),
+            key,
+            value: Some(format!("{} {}", self.end, self.time.0).into_bytes().into()),
+        }
+    }
+}
+
+/// Returns the write that records a loss, which affects every message that `store` has now.
+pub(crate) fn record_loss(store: &dyn Store, time: Timestamp) -> StateWrite {
+    let end = store.next_id();
+    Loss { end, time }.write(KEY.to_owned())
 }
 
 /// Returns whether `id` was issued before the latest restore or loss of commits.
 pub(crate) fn predates_loss(store: &dyn Store, id: MessageId) -> Result<bool, StoreError> {
-    if id.origin != store.next_id().origin {
-        return Ok(true);
+    let is_later = |it: Loss| it.end.origin == id.origin && id.sequence < it.end.sequence;
+    Ok(id.origin != store.next_id().origin || Loss::read(store, KEY)?.is_some_and(is_later))
+}
+
+/// Returns whether a request is the first that the handler of `queue` sends after a recent loss,
+/// and records that it has been sent.
+pub(crate) fn is_first_after_loss(
+    store: &dyn Store,
+    queue: &QueueName,
+    now: Timestamp,
+) -> Result<bool, StoreError> {
+    let Some(loss) = Loss::read(store, KEY)?.filter(|it| now.since(it.time) < REPORTED_FOR) else {
+        return Ok(false);
+    };
+    let key = format!("{KEY}/{queue}");
+    if Loss::read(store, &key)? == Some(loss) {
+        return Ok(false);
     }
-    let stored = store.state(NAMESPACE, KEY)?;
-    let end: Option<MessageId> = stored.and_then(|it| str::from_utf8(&it.0).ok()?.parse().ok());
-    Ok(end.is_some_and(|end| end.origin == id.origin && id.sequence < end.sequence))
+    // If the commit fails, the next request is reported too.
+    drop(store.commit(Unit {
+        writes: vec![loss.write(key)],
+        ..Unit::default()
+    }));
+    Ok(true)
 }
 
 /// Returns whether a message predated a restore or a loss of commits under an earlier id.

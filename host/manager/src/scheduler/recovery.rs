@@ -96,13 +96,22 @@ impl Manager {
             let mut staged = self.stage_unconfirmed_homes();
             staged.unit.records.extend(self.schedules.distrust_all());
             staged.unit.writes.extend(self.mark_unused_channels());
-            let store = &*self.shared.store;
-            staged.unit.writes.push(lost_marks::cover_all(store));
+            staged.unit.writes.extend(self.record_lost_marks());
             let done = delete_row(RecordKind::Host, LOSS_ACCEPTED_ROW.to_owned());
             staged.unit.records.push(done);
             self.carry_out_now(staged).await?;
         }
         self.prepare(recovered, stale_bindings, starts_paused).await
+    }
+
+    /// Returns the write which records that handlers may repeat requests from before a loss, or
+    /// `None` if the store has no message or schedule that could cause that.
+    fn record_lost_marks(&self) -> Option<StateWrite> {
+        let shared = &self.shared;
+        let mut queues = self.cx.catalog.queues.iter();
+        let has_work =
+            queues.any(|it| it.attributes.schedule.is_some() || shared.depth(&it.name) > 0);
+        has_work.then(|| lost_marks::record_loss(&*shared.store, shared.now()))
     }
 
     /// Makes each channel wait for a reset if it has messages but no record of a first contact.
@@ -135,6 +144,7 @@ impl Manager {
         staged.unit.writes.extend(marks);
         let base = revision_base::renewal(self.shared.wall());
         staged.unit.writes.push(base);
+        staged.unit.writes.extend(self.record_lost_marks());
         let done = delete_row(RecordKind::Host, RESTORED_ROW.to_owned());
         staged.unit.records.push(done);
         staged

@@ -73,8 +73,8 @@ impl DoubtfulRequests {
             let is_recent = now.since(*time) < ALARM_TIME;
             let detail = is_recent.then(|| {
                 format!(
-                    "the handler of queue \"{queue}\" was retried or deferred, or got a message \
-                     from before a restore or a repair. It may have sent a request twice, received \
+                    "the handler of queue \"{queue}\" was retried or deferred, or ran after a \
+                     restore or a repair. It may have sent a request twice, received \
                      an outdated reply or the reply to a request with other content, or left a \
                      request that had taken effect without a commit"
                 )

@@ -106,7 +106,18 @@ impl LiveSession {
         // none.
         let is_flagged = (self.unit.lock().taken_input())
             .is_some_and(|it| lost_marks::is_flagged(&it.delivered.message.header));
-        if is_flagged || lost_marks::predates_loss(&*self.shared.store, input)? {
+        let (store, queue) = (&*self.shared.store, &self.spec.queue);
+        if lost_marks::is_first_after_loss(store, queue, self.shared.now())? {
+            tracing::warn!(
+                %queue,
+                "this is the handler's first request since a restore or a repair. Any message that \
+                 descends from an older one, or repeats a scheduled run, can repeat a request. \
+                 The host cannot identify those messages, so reconcile all requests since then"
+            );
+            let doubtful = &self.shared.failing.doubtful_requests;
+            doubtful.note(queue, self.shared.now());
+        }
+        if is_flagged || lost_marks::predates_loss(store, input)? {
             let problem = "a restore or a repair may have lost the record of an earlier request";
             self.report_doubt(input, problem);
         }

@@ -6,7 +6,7 @@ use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::tasks::TaskSession;
-use oncue_store::backup::LOSS_ACCEPTED_ROW;
+use oncue_store::backup::{LOSS_ACCEPTED_ROW, RESTORED_ROW};
 
 use super::outages::restart_a_with;
 use super::{A, B, C, Net, refused, to};
@@ -230,5 +230,32 @@ fn a_dead_letter_from_before_an_accepted_loss_is_flagged_at_another_manager() {
         let properties = net.at[B].browse(queue).remove(0).message.header.properties;
         let is_flagged = properties.iter().any(|(name, _)| name == "oncue-restored");
         assert_eq!(is_flagged, is_old, "on {queue}");
+    }
+}
+
+#[test]
+fn only_the_first_request_for_a_new_message_is_in_doubt_after_a_loss() {
+    for record in [LOSS_ACCEPTED_ROW, RESTORED_ROW] {
+        let mut net = Net::new();
+        net.at[A].define("upstream", &[]);
+        net.at[A].put("upstream", "ancestor");
+        restart_a_with(&mut net, record);
+        net.run(12);
+        let rig = &mut net.at[A];
+        rig.define("service", &[]);
+        rig.trigger_plugin("p", &[("grants.put", "service")], &[("in", &[])]);
+        for is_first in [true, false] {
+            rig.put("in", "descendant");
+            let task = rig.task_of("in");
+            rig.got(&task);
+            let mut asking = Box::pin(task.request(plain("service", "question"), 1_000));
+            assert!(rig.poll(&mut asking).is_none());
+            rig.advance(2_000);
+            assert!(rig.poll(&mut asking).is_some());
+            drop(asking);
+            rig.end(&task, CallEnd::Ok);
+            assert_eq!(rig.alarm("request-in-doubt").is_some(), is_first);
+            (0..2).for_each(|_| rig.advance(3_600_000));
+        }
     }
 }
