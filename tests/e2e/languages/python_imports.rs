@@ -10,6 +10,24 @@ const IMPORT: &str = "from oncue_entry.snapshot import Snapshot\n\
     snapshot = Snapshot()\n\
     snapshot.add('OnMessage')";
 
+/// Libraries that the projects can import.
+const LIBRARIES: [(&str, &str); 8] = [
+    (
+        "conf",
+        "mode = 'dev'\ndef use(name): global mode; mode = name",
+    ),
+    ("engine", "import conf\nMODE = conf.mode"),
+    ("region", "import os\nNAME = os.getenv('REGION')"),
+    (
+        "plugins",
+        "try: import modes\nexcept ImportError: modes = None",
+    ),
+    ("freezer", "import time\ndef start(): time.sleep = abs"),
+    ("sleeper", "from time import sleep"),
+    ("codec", "import json\nNAME = json.JSONEncoder.name"),
+    ("starter", "import logging\nlogging.basicConfig(level=50)"),
+];
+
 /// Imports a project whose `app.py` begins with these lines; the error is what the build prints.
 fn import(lines: &str) -> Result<(), String> {
     import_then(lines, "")
@@ -25,9 +43,11 @@ fn import_then(lines: &str, script: &str) -> Result<(), String> {
     write("../tickets.py", "import os\nPREFIX = os.urandom(4)");
     write("../meter.py", "import atexit\natexit.register(list)");
     let bus = "import weakref\nweak, strong = weakref.WeakSet(), []\n\
-        def on(listener): strong.append(listener)\n\
-        def copy(*checks): return list(checks)";
+        def on(listener): strong.append(listener)";
     write("../bus.py", bus);
+    for (name, source) in LIBRARIES {
+        write(&format!("../{name}.py"), source);
+    }
     write("../billing.py", "import os\nos.getenv('BILLING_MODE')");
     write("../tuning.py", "import os\nos.environ['TUNING'] = 'on'");
     write("../stamps.py", "import os\nID = os.getpid(), os.urandom(4)");
@@ -40,17 +60,23 @@ fn import_then(lines: &str, script: &str) -> Result<(), String> {
     write("modes/__init__.py", "import os\nos.mode = 'dry'");
     let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
     write("app.py", &app);
-    let output = Command::new("python3")
-        // -S hides the packages that happen to be installed on this machine.
-        .args(["-S", "-c", &format!("{IMPORT}\n{script}")])
-        .env("PYTHONPATH", place.path())
-        .current_dir(&folder)
-        .output()
-        .expect("python3 runs");
-    if output.status.success() {
-        return Ok(());
+    fs::create_dir_all(folder.join("out")).expect("created");
+    loop {
+        let output = Command::new("python3")
+            // -S hides the packages that happen to be installed on this machine.
+            .args(["-S", "-c", &format!("{IMPORT}\n{script}")])
+            .env("PYTHONPATH", place.path())
+            .current_dir(&folder)
+            .output()
+            .expect("python3 runs");
+        if output.status.success() {
+            return Ok(());
+        }
+        // As in build.sh, a new plan starts another pass.
+        if fs::rename(folder.join("out/next-plan"), folder.join("out/plan")).is_err() {
+            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+        }
     }
-    Err(String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 #[track_caller]
@@ -270,115 +296,95 @@ fn an_exit_function_is_refused_in_the_project_and_reported_in_a_package() {
 }
 
 /// Ends the build, and starts an instance.
-const START: &str = "from oncue_entry import exits, unfinished\n\
-    exits.is_building = False\n\
+const START: &str = "import os, sys\n\
+    from oncue_entry import exits, unfinished\n\
+    exits.end_build()\n\
     snapshot.end_build()\n\
+    preloaded = set(sys.modules)\n\
+    os.environ['STAGE'] = 'live'\n\
     snapshot.handler('OnMessage')\n\
     import app";
 
-#[test]
-#[ignore = "needs guest toolchains: run .ci/tool-tests"]
-fn listeners_of_a_discarded_import_do_not_run() {
-    require(&["python3"]);
-    let lines = "import bus, logging\n\
-        os.getenv('A')\n\
-        def pay(): pass\n\
-        bus.weak.add(pay)\n\
-        logging.root.addHandler(logging.NullHandler())\n\
-        vars(bus).setdefault('first', lambda: None)";
-    let once = "assert len(app.bus.weak) == len(app.logging.root.handlers) == 1";
-    assert_eq!(import_then(lines, &format!("{START}\n{once}")), Ok(()));
-    let said = import_then(lines, &format!("{START}\napp.bus.first()")).expect_err("stale");
-    assert!(said.contains("was registered with a library"), "{said}");
-}
-
-const BUILD_BRANCH: &str = r#"import bus, decimal, logging
-from bus import strong
-def stub(): bus.copy = print # warns
-if time: bus.early = 1
-if os.getenv("RATES_MODE", "dev") == "dev":
-    bus.on(1) # warns
-    decimal.getcontext().rounding = decimal.ROUND_DOWN # warns
-    strong[0] += 1 # warns
-    setattr(bus, "mode", "dry") # warns
-    del bus.mode # warns
-    logging.disable(logging.ERROR) # warns
-    stub()
-    logging.info("dry run")
-    os.environ["DRY"] = "1"
-    strong = bus.strong.copy()
-else:
-    bus.live = True
-try: os.environ["RATES_MODE"]
-except KeyError: bus.missing = True # warns
-def guarded():
-    if os.getenv("RATES_MODE"): return
-    bus.guarded = True # warns
-guarded()
-from decimal import *
-getcontext().prec = 6 # warns
-bus.late = 1 # warns"#;
-
-const LIVE_INSTANCE: &str = r##"
-import bus, decimal, os
-from oncue_entry import exits
-os.makedirs("out", exist_ok=True)
-exits.end_build()
-places = [line.split()[1] for line in open("out/warnings")]
-marked = [f"app.py:{n}:" for n, line in enumerate(open("app.py"), 1) if "# warns" in line]
-assert places == marked, places
-snapshot.end_build()
-os.environ["RATES_MODE"] = "live"
-snapshot.handler("OnMessage")
-assert decimal.getcontext().rounding == decimal.ROUND_DOWN and bus.copy is print
-"##;
-
-#[test]
-#[ignore = "needs guest toolchains: run .ci/tool-tests"]
-fn library_changes_in_a_branch_that_the_build_takes_are_reported_and_kept() {
-    require(&["python3"]);
-    assert_eq!(import_then(BUILD_BRANCH, LIVE_INSTANCE), Ok(()));
+/// Asserts `check` in an instance of a project whose variable `stage` differs from the build's.
+#[track_caller]
+fn holds_in_an_instance(lines: &str, check: &str) {
+    let lines = format!("stage = os.getenv('STAGE', 'dev')\n{lines}");
+    let script = format!("{START}\nfrom app import *\nassert {check}");
+    assert_eq!(import_then(&lines, &script), Ok(()), "{lines}");
 }
 
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
-fn a_foreign_listener_that_would_run_twice_fails_the_build() {
+fn libraries_keep_nothing_from_the_builds_import_of_a_project_that_varies() {
     require(&["python3"]);
-    let start = "import bus, functools, json, logging";
-    let build = |line: &str| import_then(&format!("{start}\n{line}\nos.getenv('A')"), START);
-    for listener in [
-        "functools.partial(print, 'audit')",
-        "logging.getLogger('audit').info",
-        "json.dumps",
+    for (lines, check) in [
+        (
+            "import bus\nvars(bus).setdefault('key', stage)",
+            "bus.key == 'live' and 'bus' in preloaded",
+        ),
+        (
+            "import bus, functools\nbus.on(functools.partial(print))\nbus.on(lambda: stage)",
+            "len(bus.strong) == 2 and bus.strong[1]() == 'live'",
+        ),
+        (
+            "import decimal\nit = decimal.getcontext()\nif stage == 'dev': it.prec = 4",
+            "it.prec == 28",
+        ),
+        (
+            "if stage == 'dev': import tuning\ndef later(): import starter",
+            "not {'tuning', 'starter'} & preloaded and not os.getenv('TUNING')",
+        ),
+        (
+            "import logging\nlogging.root.addHandler(logging.NullHandler())",
+            "len(logging.root.handlers) == 1",
+        ),
     ] {
-        let line = format!("bus.on({listener})");
-        let said = build(&line).expect_err(listener);
-        assert!(said.contains("error: app.py:3 registers"), "{said}");
-        assert_eq!(import_then(&format!("{start}\n{line}"), START), Ok(()));
-    }
-    for harmless in [
-        "json.dumps in bus.strong or bus.on(json.dumps)",
-        "bus.strong.clear(); bus.on(functools.partial(print))",
-        "class Form: checks = bus.copy(json.dumps)\nbus.on(Form)",
-    ] {
-        assert_eq!(build(harmless), Ok(()));
+        holds_in_an_instance(lines, check);
     }
 }
 
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
-fn a_logger_class_or_stream_of_a_discarded_import_is_replaced() {
+fn a_library_whose_import_depends_on_the_project_is_imported_in_the_instance() {
     require(&["python3"]);
-    let lines = "import logging, sys\n\
-        os.getenv('A')\n\
-        class Quiet(logging.Logger): handle = lambda self, record: None\n\
-        logging.setLoggerClass(Quiet)\n\
-        log = logging.getLogger('app')\n\
-        class Stream: flush = lambda self, inner=sys.stdout: inner.flush()\n\
-        Stream.write = lambda self, text, inner=sys.stdout: inner.write(text)\n\
-        sys.stdout = Stream()";
-    let call = "assert type(app.log) is app.Quiet\napp.log.error('a')\napp.sys.stdout.flush()";
-    assert_eq!(import_then(lines, &format!("{START}\n{call}")), Ok(()));
+    for change in [
+        "conf.use(stage)",
+        "if stage == 'live': conf.mode = stage",
+        "__import__('conf').use(stage)",
+    ] {
+        let lines = format!("import conf\n{change}\nimport engine, bus");
+        holds_in_an_instance(&lines, "engine.MODE == 'live' and 'bus' in preloaded");
+    }
+    for (lines, check) in [
+        (
+            "import conf, engine\nconf.use(stage)",
+            "engine.MODE == 'dev' and 'engine' in preloaded",
+        ),
+        (
+            "if stage == 'live': os.environ['REGION'] = 'eu'\nimport region",
+            "region.NAME == 'eu'",
+        ),
+        (
+            "import plugins",
+            "plugins.modes and 'modes' not in preloaded",
+        ),
+        ("import modes, plugins", "plugins.modes is modes"),
+        (
+            "import freezer\nfreezer.start()\nimport sleeper",
+            "sleeper.sleep is abs",
+        ),
+        // Only the failure of the import in the second pass reveals this dependency.
+        (
+            "import json\nit = json.JSONEncoder\nit.name = stage\nimport codec",
+            "codec.NAME == 'live'",
+        ),
+        (
+            "import logging\nlogging.basicConfig(level=10)\nimport starter",
+            "logging.root.level == 10",
+        ),
+    ] {
+        holds_in_an_instance(lines, check);
+    }
 }
 
 #[test]
@@ -465,7 +471,8 @@ fn variables_and_seeds_that_are_set_at_import_reach_each_instance() {
         ("import random\nrandom.seed(4)", "random.random() == first"),
     ] {
         let first = "first = random.Random(4).random()";
-        let script = format!("snapshot.end_build()\n{reset}\nsnapshot.handler('OnMessage')");
+        let end = "from oncue_entry import exits\nexits.end_build()\nsnapshot.end_build()";
+        let script = format!("{end}\n{reset}\nsnapshot.handler('OnMessage')");
         let script = format!("{script}\n{first}\nassert {check}");
         assert_eq!(import_then(lines, &script), Ok(()), "{lines}");
     }

@@ -27,13 +27,22 @@ componentize() {
         --import-interface-name wasi:http/types@0.2.12=http_types \
         --import-interface-name wasi:tls/types@0.2.0-draft=tls_types "$@" 2>out/build.log
 }
+# A project that each instance must import takes several passes; see oncue_entry/preload.py.
+snapshot() {
+    rm -f out/plan out/next-plan out/deferred
+    until componentize componentize oncue_entry -o out/snapshot.wasm; do
+        [ -f out/next-plan ] && mv out/next-plan out/plan || return 1
+    done
+}
+trap 'rm -f out/plan' EXIT
 if [ $# -gt 0 ]; then
     world=project-with-network
     componentize "$@" && exit
-elif componentize componentize oncue_entry -o out/snapshot.wasm; then
+elif snapshot; then
     cat out/warnings >&2
     python3 oncue_entry/immortal.py out/snapshot.wasm
-    exec mv out/snapshot.wasm {{name}}.wasm
+    mv out/snapshot.wasm {{name}}.wasm
+    exit
 fi
 if grep -E '^(error|help): ' out/build.log >&2; then
     echo "the whole traceback is in out/build.log" >&2

@@ -10,7 +10,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 
 from . import files, lookups
-from .imports import KIT, PROJECT, own
+from .imports import KIT, PROJECT, compiled, own
 
 # The limit for all files together, after compression.
 MAX_BYTES = 32 << 20
@@ -33,6 +33,7 @@ before_packing: list[Callable[[], None]] = []
 def package_folders() -> list[str]:
     """Returns the folders from which the project has imported installed packages."""
     paths = [vars(module).get("__file__") or "" for module in _modules()]
+    paths += (spec.origin or "" for spec in compiled.values())
     # componentize-py mounts the project at /0, and each folder of packages at the next number.
     folders = (it for it in sys.path if it[1:].isdigit() and f"{it}/" != PROJECT)
     return [it for it in folders if any(path.startswith(f"{it}/") for path in paths)]

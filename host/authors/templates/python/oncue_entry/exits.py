@@ -10,11 +10,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from . import imports, lookups, patches, unfinished
+from . import imports, lookups, unfinished
 
 # The exit functions of these packages normally only release resources.
 HARMLESS = {"certifi", "openpyxl", *sys.stdlib_module_names}
 PROBLEM = "registers a function with atexit, but a handler never runs such functions"
+WARNINGS = f"{imports.PROJECT}out/warnings"
 
 _register = atexit.register
 _packages: set[str] = set()
@@ -89,10 +90,9 @@ def end_build() -> None:
     global is_building
     is_building = False
     buffering = {"logging"} if _has_buffering_log_handler() else set()
-    with open(f"{imports.PROJECT}out/warnings", "w") as file:
+    with open(WARNINGS, "w") as file:
         file.writelines(map(_warning, sorted(_packages | buffering)))
         file.writelines(sorted(lookups.warnings))
-        file.writelines(patches.warnings())
         for place in imports.uses_of_maxsize():
             file.write(
                 f"warning: {place}: sys.maxsize is only 2147483647 in a handler; "

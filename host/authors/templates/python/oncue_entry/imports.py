@@ -58,11 +58,22 @@ ENCODINGS = (
 own: dict[str, tuple[ModuleSpec, CodeType]] = {}
 # The project's modules that ran at build time although only a function imports them.
 run_early: set[str] = set()
+# The library modules that the build has compiled for an instance to import.
+compiled: dict[str, ModuleSpec] = {}
+# While `preload` imports a library, the modules that it tried to import but that must not run yet.
+refused: list[str] | None = None
+
+
+def _release(name: str, code: CodeType) -> CodeType:
+    if refused is not None:
+        refused.append(name)
+        raise ImportError(f"only an instance may import {name}", name=name)
+    return code
 
 
 class _Own(SourceFileLoader):
     def get_code(self, fullname: str) -> CodeType:
-        return own[fullname][1]
+        return _release(fullname, own[fullname][1])
 
 
 class _Adapted(SourceFileLoader):
@@ -90,13 +101,15 @@ REPLACED = {"socket": _Socket, "ssl": _Ssl}
 
 
 class Finder:
-    """Keeps the code of the project's modules, so that they can be imported again without files."""
+    """Keeps the code of the project's modules, so that an instance needs no files for them."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         if name in own:
             return own[name][0]
+        if name in compiled:
+            return compiled[name]
         spec = PathFinder.find_spec(name, path, target)
         if spec is None:
             unsupported.note_missing(name, path)
@@ -111,6 +124,19 @@ class Finder:
             own[name] = (spec, compile(spec.loader.get_data(file), file, "exec"))
             spec.loader = _Own(name, file)
         return spec
+
+
+def keep(name: str, source: str) -> None:
+    """Compiles a module without running it, so that an instance can import it cheaply."""
+    if name in own or name in compiled:
+        return
+    spec = Finder().find_spec(name, [dirname(source.removesuffix("/__init__.py"))])
+    if spec and name not in own and isinstance(spec.loader, SourceFileLoader):
+        # The project may have caught this error in the first pass. An instance meets it again.
+        with contextlib.suppress(SyntaxError):
+            code = spec.loader.source_to_code(spec.loader.get_data(source), source)
+            vars(spec.loader)["get_code"] = lambda _: _release(name, code)
+            compiled[name] = spec
 
 
 def _functions(code: CodeType) -> Iterator[CodeType]:
@@ -165,7 +191,8 @@ def uses_of_maxsize() -> Iterator[str]:
 def may_be_async() -> bool:
     """Whether asyncio is imported, or the project has an `async def`."""
     functions = (function for _, code in own.values() for function in _functions(code))
-    return "asyncio" in sys.modules or any(it.co_flags & CO_COROUTINE for it in functions)
+    has_asyncio = "asyncio" in sys.modules or "asyncio" in compiled
+    return has_asyncio or any(it.co_flags & CO_COROUTINE for it in functions)
 
 
 def _import_for(function: CodeType, package: str | None) -> None:

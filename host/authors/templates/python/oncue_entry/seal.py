@@ -26,18 +26,18 @@ def _seed_instance() -> None:
 
 def _uses_libraries(kit_modules: set[str]) -> bool:
     """Returns whether the project has imported more than itself and what the kit imports."""
-    others = sys.modules.keys() - kit_modules - imports.own.keys()
+    others = {*sys.modules, *imports.compiled} - kit_modules - imports.own.keys()
     return any(not name.startswith("wit_world") for name in others)
 
 
-def seal(kit_modules: set[str], discard: Callable[[], None], warm_up: Callable[[], None]) -> None:
+def seal(kit_modules: set[str], end_pass: Callable[[], None], warm_up: Callable[[], None]) -> None:
     """Prepares the interpreter for running without files, and for cheap instances."""
     if _uses_libraries(kit_modules):
         archive.pack()
     archive.list_project()
     imports.import_encodings()
     exits.end_build()
-    discard()
+    end_pass()
     # componentize-py imports its bindings after this, when the real files are out of reach.
     for package in (wit_world.exports, wit_world.imports):
         for name in os.listdir(package.__path__[0]):

@@ -1,8 +1,8 @@
 """A component starts from a snapshot, taken at build time after `app.py` has been imported. A
 random number, a time or an environment variable in it would be the same for every message. So
 generators are seeded again in each instance, and if the project's own modules ask for such a value
-while they are imported, each instance imports them anew. To installed packages an instance looks
-like a forked process: it has a process id of its own."""
+while they are imported, `preload` makes a snapshot without them and each instance imports them. To
+installed packages an instance looks like a forked process: it has a process id of its own."""
 
 import _io
 import contextlib
@@ -18,7 +18,8 @@ from importlib.machinery import PathFinder
 from types import CodeType, FrameType
 from typing import Any
 
-from . import exits, files, imports, listeners, patches, relays, stale, unsupported
+from . import exits, files, imports, preload, relays, unsupported
+from .import_order import LOAD, ImportOrder
 
 # Functions of the interpreter whose answer differs from one instance to the next.
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"}
@@ -46,7 +47,7 @@ LIBRARY_FOLDERS = (*imports.KIT, f"{imports.PROJECT}.venv/", f"{imports.PROJECT}
 PACKAGE_SEARCHES = ("importlib.metadata", "importlib_metadata", unsupported.__name__)
 # The unqualified names of all functions that `Snapshot._observe` looks for.
 OBSERVED = {"seed", "_getpid", "__getitem__", "__setitem__", "__iter__"}
-OBSERVED |= VARYING | FILE_READS | FILE_LOOKUPS | stale.LOGGING_CALLS
+OBSERVED |= VARYING | FILE_READS | FILE_LOOKUPS
 
 
 def _importing(frame: FrameType | None) -> str:
@@ -133,7 +134,9 @@ class Snapshot:
         self._handlers: dict[str, Any] = {}
         self._generators = weakref.WeakSet([SHARED_GENERATOR])
         self._unseeded: list[random.Random] = []
-        self._varies = False
+        self._plan = preload.read_plan()
+        self._order = None if self._plan else ImportOrder()
+        self._varies = self._plan is not None
         self._is_started = False
         # Where the project opens a file at import.
         self._opens: str | None = None
@@ -151,12 +154,16 @@ class Snapshot:
         sys.meta_path.insert(sys.meta_path.index(PathFinder), imports.Finder())
 
     def add(self, class_name: str) -> None:
-        """Makes the handler of a class in `app.py`."""
+        """Makes the handler of a class in `app.py`, or prepares for an instance to make it."""
         sys.setprofile(self._observe)
         try:
             with relays.installed(VARYING):
-                self._make(class_name)
-                imports.import_late_modules()
+                if self._plan:
+                    self._handlers[class_name] = None
+                    preload.run(self._plan)
+                else:
+                    self._make(class_name)
+                    imports.import_late_modules()
             exits.watch_finalizers()
         except Exception as error:
             # build.sh shows the lines that begin with "error:" or "help:".
@@ -165,7 +172,7 @@ class Snapshot:
                 error.add_note(f"help: {reason}")
             elif isinstance(error, ModuleNotFoundError):
                 error.add_note("help: packages go in requirements.txt, and must be pure Python")
-            elif self._varies:
+            elif self._varies and not self._plan:
                 error.add_note(
                     "help: the build imports the project without grants.environment. If a variable "
                     "is missing, use os.getenv(NAME, DEFAULT): each instance reads it again."
@@ -173,8 +180,8 @@ class Snapshot:
             raise
         finally:
             sys.setprofile(None)
-            sys.settrace(None)
-        self._check()
+        if not self._plan:
+            self._check()
         # componentize-py itself seeds the generator behind the functions of `random`.
         self._unseeded = [it for it in self._generators if it is not SHARED_GENERATOR]
         # Neither the collector nor the search for unfinished work need look at what exists so far.
@@ -209,9 +216,11 @@ class Snapshot:
     def _observe(self, frame: FrameType, event: str, called: Any) -> None:
         # This runs for every call in every import, so most events must be dismissed quickly.
         if event == "return":
+            if frame.f_code is LOAD and self._order:
+                self._order.note_return()
             return
-        if event == "call":
-            listeners.note_call(frame)
+        if event == "call" and self._order:
+            self._order.note_call(frame)
         if (frame.f_code.co_name if called is None else called.__name__) not in OBSERVED:
             return
         if event == "call" and frame.f_code is SEED:
@@ -226,8 +235,6 @@ class Snapshot:
             self._note(frame, self._drawing)
         elif event == "c_call" and _is_clock(called):
             self._note(frame, self._reading_clock)
-        elif event == "call" and frame.f_code.co_name in stale.LOGGING_CALLS:
-            stale.note_logging_call(frame)
         elif event == "c_return":
             self._note_file(frame, called)
 
@@ -270,15 +277,17 @@ class Snapshot:
     def _note_assignment(self, frame: FrameType) -> None:
         if _importing(frame) in imports.own:
             self._varies = True
+            if self._order:
+                self._order.note_assignment(frame.f_locals["key"])
         elif frame.f_locals["self"] is os.environ:
             self._defaults[frame.f_locals["key"]] = frame.f_locals["value"]
 
     def _note_variable(self, frame: FrameType) -> None:
         packages: set[str] = set()
         self._note(frame, packages)
-        if exits.is_building and _importing(frame) in imports.own:
-            patches.watch(frame)
-        name = frame.f_locals.get("key")
+        name = frame.f_locals.get("key") if frame.f_code.co_name == "__getitem__" else None
+        if self._order:
+            self._order.note_variable(name)
         for package in packages - {"oncue", "oncue_entry"}:
             if isinstance(name, str):
                 self._variables.setdefault(name, (package, os.environ.get(name)))
@@ -287,7 +296,7 @@ class Snapshot:
         # This is not an error, because the package may read the variable again when it is used.
         for name in self._variables.keys() & os.environ:
             package, value = self._variables[name]
-            if os.environ[name] != value:
+            if os.environ[name] not in (value, self._defaults.get(name)):
                 print(
                     f"warning: the package {package} read {name} when the build imported it, so "
                     "it may ignore the value that is set now; configure the package in your code",
@@ -295,19 +304,13 @@ class Snapshot:
                 )
 
     def end_build(self) -> None:
-        """Discards the project's modules and handlers if each instance will import them again."""
-        if self._varies:
-            self._discard()
-            listeners.check(self._import_and_discard)
-
-    def _discard(self) -> None:
-        self._handlers = dict.fromkeys(self._handlers)
-        stale.discard()
-
-    def _import_and_discard(self) -> None:
-        for class_name in self._handlers:
-            self.add(class_name)
-        self._discard()
+        """Ends the pass with an error if the project has run but each instance must import it."""
+        order, self._order = self._order, None
+        if self._plan:
+            preload.write_warnings(self._plan)
+            self._plan = None
+        elif order and self._varies:
+            preload.end_first_pass(order)
 
     @contextlib.contextmanager
     def replaced(self, class_name: str, handler: object) -> Iterator[None]:
@@ -327,15 +330,15 @@ class Snapshot:
             self._pid = 0
             for generator in self._unseeded:
                 generator.seed()
-            if self._variables:
-                self._warn_of_missed_variables()
             for name, value in self._defaults.items():
                 os.environ.setdefault(name, value)
             if self._varies:
-                self._import_anew()
+                self._import_project()
+            if self._variables:
+                self._warn_of_missed_variables()
         return self._handlers[class_name]
 
-    def _import_anew(self) -> None:
+    def _import_project(self) -> None:
         try:
             for class_name in self._handlers:
                 self._make(class_name)
