@@ -157,8 +157,9 @@ impl Decision {
 /// Carries the earlier failure history of `message` into `disposition`, if the disposition
 /// dead-letters the message again.
 ///
-/// Parks the message instead if it [blocks its group](blocks_group) from the dead-letter queue,
-/// because a move would unblock the group.
+/// Parks the message instead if it must stay on the dead-letter queue with its record. That is so
+/// if it [blocks its group](blocks_group), has expired or was never put to its destination, because
+/// it could then be delivered out of order, too late or too early.
 #[must_use]
 pub fn inheriting(mut disposition: Disposition, message: &Message) -> Disposition {
     if let Disposition::Move {
@@ -170,7 +171,9 @@ pub fn inheriting(mut disposition: Disposition, message: &Message) -> Dispositio
     {
         let header = &message.header;
         let has_group = header.group.is_some() || envelope::group(header).is_some();
-        if has_group && record.queue.is_dead_letter() && blocks_group(earlier) {
+        let is_blocker = has_group && blocks_group(earlier);
+        let must_stay = is_blocker || earlier.expired || earlier.pending.is_some();
+        if must_stay && record.queue.is_dead_letter() {
             return Disposition::Park(*attempts);
         }
         record.inherit(earlier);

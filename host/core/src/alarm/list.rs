@@ -57,7 +57,7 @@ alarms! {
     /// or dead-letter queue could accept them.
     ParkedMessage = "parked-message",
         "set the queue's backout-queue attribute to a queue that is not full, or retry the \
-         message with oncue message release";
+         message with oncue message release. On oncue.dead-letter, redrive or discard the message";
     /// The dead-letter queue is not empty.
     DeadLetter = "dead-letter",
         "inspect the dead letters (oncue dlq list, oncue dlq show), then redrive or discard \

@@ -246,10 +246,11 @@ impl Messages<'_> {
             return Ok(());
         };
         let (record, now) = (message.dead_letter.as_ref(), self.shared.now());
-        let pending = record.and_then(|it| it.pending.as_ref()?.due);
+        let first = record.and_then(|it| it.first.as_ref());
+        let mut records = record.into_iter().chain(first);
         if !matches!(state, MessageState::Waiting(Wait::Delay, due) if due > now)
             && !envelope::is_delayed(&message.header, now)
-            && pending.is_none_or(|due| due <= now)
+            && records.all(|it| it.due_after(now).is_none())
         {
             return Ok(());
         }

@@ -58,12 +58,17 @@ fn later_members_of_a_group_stay_behind_its_overflow_until_that_is_redriven() {
 }
 
 #[test]
-fn a_dead_letter_that_blocks_its_group_does_not_leave_for_a_backout_queue() {
+fn a_dead_letter_that_blocks_its_group_or_is_delayed_does_not_leave_for_a_backout_queue() {
     let (mut paris, mut berlin) = pair();
     berlin.rig.define("orders", &[("put", "disabled")]);
     berlin.rig.define("failed", &[]);
     send(&mut paris, "1", "g", &mut berlin);
     paris.rig.put("orders@berlin", "no group");
+    let delayed = PutOptions {
+        delay: Some(86_400_000),
+        ..PutOptions::default()
+    };
+    paris.rig.put_with("orders@berlin", "delayed", delayed);
     paris.send_to(&mut berlin);
     let backout = [("backout-threshold", "1"), ("backout-queue", "failed")];
     berlin.rig.define(DEAD, &backout);
@@ -71,7 +76,7 @@ fn a_dead_letter_that_blocks_its_group_does_not_leave_for_a_backout_queue() {
     let leased = berlin.rig.drive(handle.leases().get(GetRequest {
         queue: name(DEAD),
         wait: 0,
-        max: 2,
+        max: 3,
         lease: 60_000,
         id: None,
         correlation_id: None,
@@ -84,9 +89,9 @@ fn a_dead_letter_that_blocks_its_group_does_not_leave_for_a_backout_queue() {
     assert_eq!(arrived(&berlin, "failed"), ["no group"]);
     berlin.rig.define("orders", &[("put", "enabled")]);
     send(&mut paris, "2", "g", &mut berlin);
-    assert_eq!(arrived(&berlin, DEAD), ["1", "2"]);
-    assert_eq!(berlin.redrive(), 2);
-    assert_eq!(arrived(&berlin, "orders"), ["1", "2"]);
+    assert_eq!(arrived(&berlin, DEAD), ["1", "delayed", "2"]);
+    assert_eq!(berlin.redrive(), 3);
+    assert_eq!(arrived(&berlin, "orders"), ["1", "2", "delayed"]);
 }
 
 #[test]
