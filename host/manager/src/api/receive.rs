@@ -22,6 +22,7 @@ use crate::contract::error::ApiError;
 use crate::contract::link::encode;
 use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{read_row, write_row};
+use crate::queues::lost_marks;
 use crate::queues::own_name;
 use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 
@@ -207,6 +208,10 @@ impl Channels<'_> {
             unit.puts = std::mem::take(&mut arrivals.puts);
             shared.add_amqp_mark(&mut unit);
             row.identity = row.identity.or_else(|| rights.identity.clone());
+            if row.last.number > 0 && row.last.origin != batch.position.origin {
+                let loss = lost_marks::record_senders_loss(store, shared.now())?;
+                unit.writes.push(loss);
+            }
             (row.last, row.at) = (batch.position, shared.now());
             row.messages += unit.puts.len() as u64;
             row.last_dead_letters = arrivals.dead_letters.len() as u64;

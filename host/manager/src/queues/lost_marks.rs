@@ -8,7 +8,7 @@
 //! A message that descends from an older one, such as a handler's output, cannot be identified.
 //! Each queue's first request after a loss therefore stands for all such messages.
 
-use oncue_core::message::{Header, MessageId};
+use oncue_core::message::{Header, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{StateWrite, Unit};
@@ -22,14 +22,17 @@ pub(crate) const RESTORED: &str = "oncue-restored";
 const NAMESPACE: &str = "oncue/manager";
 
 /// The key of the latest [`Loss`]. With a slash and a queue's name appended, it is the key of the
-/// latest loss that has been reported for that queue.
+/// latest report for that queue, which has the loss's `end` and the time of the report.
 const KEY: &str = "lost-marks";
 
 /// How long after a loss a queue's first request is reported, in milliseconds.
 const REPORTED_FOR: Millis = 7 * 24 * 3_600_000;
 
+/// The maximum number of queues that [`reports`] returns.
+const MAX_REPORTS: usize = 1_000;
+
 /// A restore or a loss of commits.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 struct Loss {
     /// The first message id that was issued after the loss.
     end: MessageId,
@@ -60,6 +63,31 @@ pub(crate) fn record_loss(store: &dyn Store, time: Timestamp) -> StateWrite {
     Loss { end, time }.write(KEY.to_owned())
 }
 
+/// Returns the write that records a loss at another queue manager, which may now send messages
+/// again. No local message is affected.
+pub(crate) fn record_senders_loss(
+    store: &dyn Store,
+    time: Timestamp,
+) -> Result<StateWrite, StoreError> {
+    let none = MessageId {
+        origin: 0,
+        sequence: Sequence(0),
+    };
+    let end = Loss::read(store, KEY)?.map_or(none, |it| it.end);
+    Ok(Loss { end, time }.write(KEY.to_owned()))
+}
+
+/// Returns the queues for which [`is_first_after_loss`] has returned true, and when it last did.
+pub(crate) fn reports(store: &dyn Store) -> Result<Vec<(QueueName, Timestamp)>, StoreError> {
+    let (prefix, mut reports) = (format!("{KEY}/"), Vec::new());
+    for key in store.state_keys(NAMESPACE, Some(&prefix), MAX_REPORTS)? {
+        if let Some(queue) = key.strip_prefix(&prefix).and_then(|it| it.parse().ok()) {
+            reports.extend(Loss::read(store, &key)?.map(|it| (queue, it.time)));
+        }
+    }
+    Ok(reports)
+}
+
 /// Returns whether `id` was issued before the latest restore or loss of commits.
 pub(crate) fn predates_loss(store: &dyn Store, id: MessageId) -> Result<bool, StoreError> {
     let is_later = |it: Loss| it.end.origin == id.origin && id.sequence < it.end.sequence;
@@ -77,12 +105,12 @@ pub(crate) fn is_first_after_loss(
         return Ok(false);
     };
     let key = format!("{KEY}/{queue}");
-    if Loss::read(store, &key)? == Some(loss) {
+    if Loss::read(store, &key)?.is_some_and(|it| it.time >= loss.time) {
         return Ok(false);
     }
     // If the commit fails, the next request is reported too.
     drop(store.commit(Unit {
-        writes: vec![loss.write(key)],
+        writes: vec![Loss { time: now, ..loss }.write(key)],
         ..Unit::default()
     }));
     Ok(true)

@@ -34,7 +34,6 @@ use crate::queues::in_flight::{Mark, with_full_names};
 use crate::queues::state_expiry::GUARD_ROW;
 use crate::queues::versions::AMQP_ROW;
 use crate::queues::{lost_marks, revision_base};
-use crate::tasks::request_marks;
 
 /// The maximum number of parsed queue definitions to cache at startup. The cache avoids parsing
 /// identical definitions repeatedly.
@@ -59,14 +58,7 @@ impl Manager {
         self.shared.plugin_pins.recover(recovered);
         self.shared.removed_plugins.recover(recovered);
         (self.shared.failing.redriven).recover(recovered, self.shared.now());
-        if !(self
-            .shared
-            .store
-            .state_keys(request_marks::NAMESPACE, None, 1)?)
-        .is_empty()
-        {
-            self.shared.failing.doubtful_requests.note_use();
-        }
+        self.shared.recover_doubtful_requests()?;
         self.shared.recover_expiring_plugins()?;
         notice_upgrade(&mut self.cx.catalog, recovered);
         self.refresh_components();
@@ -96,7 +88,7 @@ impl Manager {
             let mut staged = self.stage_unconfirmed_homes();
             staged.unit.records.extend(self.schedules.distrust_all());
             staged.unit.writes.extend(self.mark_unused_channels());
-            staged.unit.writes.extend(self.record_lost_marks());
+            staged.unit.writes.push(self.record_lost_marks());
             let done = delete_row(RecordKind::Host, LOSS_ACCEPTED_ROW.to_owned());
             staged.unit.records.push(done);
             self.carry_out_now(staged).await?;
@@ -104,14 +96,10 @@ impl Manager {
         self.prepare(recovered, stale_bindings, starts_paused).await
     }
 
-    /// Returns the write which records that handlers may repeat requests from before a loss, or
-    /// `None` if the store has no message or schedule that could cause that.
-    fn record_lost_marks(&self) -> Option<StateWrite> {
-        let shared = &self.shared;
-        let mut queues = self.cx.catalog.queues.iter();
-        let has_work =
-            queues.any(|it| it.attributes.schedule.is_some() || shared.depth(&it.name) > 0);
-        has_work.then(|| lost_marks::record_loss(&*shared.store, shared.now()))
+    /// Returns the write which records that handlers may repeat requests from before a loss. Even
+    /// an empty store needs it, because producers can retry puts whose keys were lost.
+    fn record_lost_marks(&self) -> StateWrite {
+        lost_marks::record_loss(&*self.shared.store, self.shared.now())
     }
 
     /// Makes each channel wait for a reset if it has messages but no record of a first contact.
@@ -144,7 +132,7 @@ impl Manager {
         staged.unit.writes.extend(marks);
         let base = revision_base::renewal(self.shared.wall());
         staged.unit.writes.push(base);
-        staged.unit.writes.extend(self.record_lost_marks());
+        staged.unit.writes.push(self.record_lost_marks());
         let done = delete_row(RecordKind::Host, RESTORED_ROW.to_owned());
         staged.unit.records.push(done);
         staged

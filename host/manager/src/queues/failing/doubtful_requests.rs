@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
+use oncue_store::StoreError;
 use oncue_store::doubt_rows::REQUEST_MARKS;
 use parking_lot::Mutex;
 
 use super::MAX_QUEUES;
-use crate::queues::ManagerState;
+use crate::queues::{ManagerState, lost_marks};
 
 /// How long the alarm stays raised after a queue's last doubtful request, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
@@ -24,6 +25,22 @@ pub(crate) struct DoubtfulRequests {
 }
 
 impl ManagerState {
+    /// Reads what the store knows about handlers' requests. Call this once, at startup.
+    pub(crate) fn recover_doubtful_requests(&self) -> Result<(), StoreError> {
+        let doubtful = &self.failing.doubtful_requests;
+        if !self.store.state_keys(REQUEST_MARKS, None, 1)?.is_empty() {
+            doubtful.note_use();
+        }
+        // A report after a loss is made only once, and a crash can precede the next checkpoint.
+        let (saved, now) = (doubtful.snapshot(), self.now());
+        for (queue, time) in lost_marks::reports(&*self.store)? {
+            if now.since(time) < ALARM_TIME && !saved.contains_key(&queue) {
+                doubtful.note(&queue, time);
+            }
+        }
+        Ok(())
+    }
+
     /// Raises `request-in-doubt` if a handler has sent a request for the message `id`, which is
     /// leaving `queue` unhandled. No commit will reflect that request, and a copy of the message
     /// has a new id under which the request could be sent again.

@@ -110,9 +110,10 @@ impl LiveSession {
         if lost_marks::is_first_after_loss(store, queue, self.shared.now())? {
             tracing::warn!(
                 %queue,
-                "this is the handler's first request since a restore or a repair. Any message that \
-                 descends from an older one, or repeats a scheduled run, can repeat a request. \
-                 The host cannot identify those messages, so reconcile all requests since then"
+                "this is the handler's first request since a restore or a repair, here or at a \
+                 queue manager that sends messages here. A message that descends from an older \
+                 one, or repeats a put or a scheduled run, can repeat a request. The host cannot \
+                 identify those messages, so reconcile all requests since then"
             );
             let doubtful = &self.shared.failing.doubtful_requests;
             doubtful.note(queue, self.shared.now());

@@ -174,6 +174,8 @@ fn a_first_request_is_in_doubt_after_an_accepted_loss_even_if_the_queue_has_move
         }
         restart_a_with(&mut net, LOSS_ACCEPTED_ROW);
         net.run(12);
+        // By then, only the age of the message can raise the alarm.
+        (0..3).for_each(|site| net.at[site].advance(8 * 24 * 3_600_000));
         if !is_old {
             net.at[A].put("q", "m");
         }
@@ -237,8 +239,6 @@ fn a_dead_letter_from_before_an_accepted_loss_is_flagged_at_another_manager() {
 fn only_the_first_request_for_a_new_message_is_in_doubt_after_a_loss() {
     for record in [LOSS_ACCEPTED_ROW, RESTORED_ROW] {
         let mut net = Net::new();
-        net.at[A].define("upstream", &[]);
-        net.at[A].put("upstream", "ancestor");
         restart_a_with(&mut net, record);
         net.run(12);
         let rig = &mut net.at[A];
