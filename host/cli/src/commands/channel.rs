@@ -27,6 +27,12 @@ const AFTER_RESTORE: [&str; 3] = [
      idempotency keys, because a put with an old key can be skipped as a duplicate",
 ];
 
+/// A warning for resetting a channel whose sender has gone back to an earlier state.
+const REPEATED_OUTPUT: &str = "handlers and schedules repeat the work that this queue manager has \
+    forgotten, and the receiver cannot recognise their output as duplicates. --set-aside covers \
+    only the output that is already waiting. Before you reset, resume the host and wait until the \
+    older messages on its other queues have been handled, including the delayed ones";
+
 /// A warning for resetting a channel with `--set-aside`. That option dead-letters the messages
 /// whose delivery is unconfirmed, and also any later messages in the same message groups.
 const SET_ASIDE_GROUPS: &str = "if an in-doubt message belongs to a group, --set-aside also \
@@ -315,6 +321,12 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     // An operator's stop loses nothing. The advice precedes the reset, which overwrites the time.
     if view.cause.as_deref() != Some("operator") {
         stakes.extend(AFTER_RESTORE.map(str::to_owned));
+    }
+    if matches!(
+        view.cause.as_deref(),
+        Some("sender-restored" | "sender-behind")
+    ) {
+        stakes.push(REPEATED_OUTPUT.to_owned());
     }
     if !args.resend && !args.set_aside {
         let choices = [

@@ -300,7 +300,10 @@ impl Progress {
             ),
         };
         let doubled = match self.doubts_backlog(cause, theirs) {
-            true => "Waiting messages from before this host started",
+            true => {
+                "Waiting messages from before this host started, and the output of handlers and \
+                 schedules that repeat earlier work,"
+            }
             false => "Messages that were sent but not confirmed",
         };
         // A repair can drop any message, so the last batch number does not bound the loss.

@@ -11,7 +11,9 @@ use oncue_store::{Browse, Browsed, MessageState};
 
 use super::Sender;
 use super::refusals::group_of;
+use crate::contract::death_history::PUT_BY_QUEUE;
 use crate::contract::error::ApiError;
+use crate::contract::put::PUT_BY_SCHEDULE;
 
 /// The number of messages to read at a time when a channel reset searches for messages that may
 /// already have been delivered.
@@ -29,6 +31,13 @@ pub(super) struct Candidate {
     is_available: bool,
 }
 
+/// Returns whether a handler, a schedule or a dead-letter exchange put `message`. After a restore,
+/// such a put can repeat an earlier one, although its id is new.
+fn is_derived(message: &Message) -> bool {
+    let by = message.header.put_by.as_deref().unwrap_or_default();
+    by.starts_with("process/") || by.starts_with(PUT_BY_QUEUE) || by == PUT_BY_SCHEDULE
+}
+
 impl Sender<'_> {
     /// Returns whether the receiver may already have `message`, for example because the message was
     /// restored from a backup. `stop` describes why the channel stopped.
@@ -37,7 +46,8 @@ impl Sender<'_> {
     /// that batch.
     pub(super) fn is_doubtful(&self, message: &Message, stop: &Stop) -> bool {
         let is_stray = || envelope::open(&mut message.header.clone()).is_some_and(|it| it.is_stray);
-        message.header.id.sequence < stop.doubtful_below || (self.doubts_strays(stop) && is_stray())
+        message.header.id.sequence < stop.doubtful_below
+            || (self.doubts_strays(stop) && (is_stray() || is_derived(message)))
     }
 
     /// Returns whether every message forwarded from a moved queue must be treated as a possible

@@ -1,6 +1,7 @@
 //! Two ends that disagree: the channel stops and says why, and a reset deletes nothing.
 
 use oncue_core::code::Code;
+use oncue_core::outcome::CallEnd;
 use oncue_core::unit_of_work::{
     Disposition, OwnerId, RecordChange, RecordKind, Settle, StateWrite, Unit,
 };
@@ -15,7 +16,7 @@ use oncue_store::doubt_rows::{CHANNEL_PROGRESS, INCOMING_CHANNELS};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 
 use super::{DEAD, Site, URL, define, options, pair};
-use crate::values::name;
+use crate::values::{name, plain};
 
 /// Another manager, from a backup that is taken now.
 fn restored(site: &Site) -> Site {
@@ -89,6 +90,32 @@ fn a_restored_sender_stops_and_a_reset_sets_aside_what_the_backup_held() {
     assert_eq!(again.redrive(), 1);
     again.send_to(&mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "new", "two"]);
+}
+
+#[test]
+fn a_reset_sets_aside_what_a_handler_has_put_since_the_restore() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    let mut again = restored(&paris);
+    let grants = [("grants.put", "orders@berlin")];
+    again.rig.trigger_plugin("relay", &grants, &[("in", &[])]);
+    again.rig.put("in", "payment");
+    let task = again.rig.task_of("in");
+    again.rig.got(&task);
+    task.put(plain("orders@berlin", "repeated")).unwrap();
+    again.rig.end(&task, CallEnd::Ok);
+    again.order("new", &mut berlin);
+    assert_eq!(again.reset(SetAside), 1);
+    let has_loss = |site: &Site| {
+        site.store
+            .state("oncue/manager", "lost-marks")
+            .unwrap()
+            .is_some()
+    };
+    assert!(!has_loss(&berlin));
+    again.send_to(&mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "new"]);
+    assert!(has_loss(&berlin));
 }
 
 #[test]
