@@ -179,8 +179,11 @@ impl Ledger {
             && header.priority == parcel.priority
             && header.group == parcel.group.map(|group| group.to_string())
             && (header.expires.is_some() == parcel.expires || message.dead_letter.is_some())
-            && (header.properties.iter())
-                .all(|it| header.group.is_some() && it.0 == "oncue-first-id");
+            && (header.properties.iter()).all(|(name, _)| match name.as_str() {
+                "oncue-first-id" => header.group.is_some(),
+                "oncue-restored" => self.restores.has_happened(),
+                _ => false,
+            });
         ensure!(
             self,
             is_whole,

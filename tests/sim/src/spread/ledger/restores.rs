@@ -36,6 +36,10 @@ pub(super) struct Restores {
 }
 
 impl Restores {
+    pub(super) fn has_happened(&self) -> bool {
+        !self.restored.is_empty()
+    }
+
     /// What operators chose on a parcel's way after it was set back.
     fn choices(&self, parcel: &Parcel) -> Vec<ResetChoice> {
         let stops = parcel.stops.iter().map(|(_, manager)| *manager);
