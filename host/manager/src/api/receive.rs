@@ -10,8 +10,8 @@ use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::ManagerName;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Revision, StateRead, Unit};
-use oncue_store::CommitError;
+use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};
+use oncue_store::{CommitError, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::arrivals::Arrivals;
@@ -22,8 +22,7 @@ use crate::contract::error::ApiError;
 use crate::contract::link::encode;
 use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{read_row, write_row};
-use crate::queues::lost_marks;
-use crate::queues::own_name;
+use crate::queues::{ManagerState, lost_marks, own_name};
 use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 
 /// The key-value namespace that tracks the messages received from each remote queue manager. The
@@ -87,6 +86,18 @@ impl Received {
             return true;
         }
         batch.receiver == origin && batch.after == self.last
+    }
+
+    /// Returns the write that records a restore or repair of the sender, if `batch` is its first
+    /// since then.
+    fn senders_loss(
+        &self,
+        shared: &ManagerState,
+        batch: &Batch,
+    ) -> Result<Option<StateWrite>, StoreError> {
+        let is_renewed = self.last.number > 0 && self.last.origin != batch.position.origin;
+        let record = || lost_marks::record_senders_loss(&*shared.store, shared.now());
+        is_renewed.then(record).transpose()
     }
 }
 
@@ -208,10 +219,7 @@ impl Channels<'_> {
             unit.puts = std::mem::take(&mut arrivals.puts);
             shared.add_amqp_mark(&mut unit);
             row.identity = row.identity.or_else(|| rights.identity.clone());
-            if row.last.number > 0 && row.last.origin != batch.position.origin {
-                let loss = lost_marks::record_senders_loss(store, shared.now())?;
-                unit.writes.push(loss);
-            }
+            unit.writes.extend(row.senders_loss(shared, batch)?);
             (row.last, row.at) = (batch.position, shared.now());
             row.messages += unit.puts.len() as u64;
             row.last_dead_letters = arrivals.dead_letters.len() as u64;
