@@ -3,6 +3,7 @@
 use askama::Template;
 use bytes::Bytes;
 use oncue_access::identity::Right;
+use oncue_core::amqp::{is_compression, text_properties};
 use oncue_core::code::Code;
 use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
@@ -33,6 +34,8 @@ struct ResendPage {
     queue: String,
     id: String,
     error: Option<String>,
+    /// Warnings about the original message.
+    cautions: Vec<String>,
     /// An idempotency key that makes a second click on the submit button harmless.
     key: String,
     to: String,
@@ -85,6 +88,7 @@ pub(super) async fn show(
         queue: queue.to_string(),
         id: id.to_string(),
         error: None,
+        cautions: cautions(&message),
         key: format!("resend-{:032x}", fastrand::u128(..)),
         to: resend_target(&queue, &message).to_string(),
         content_type: mark_field(content_type, content_type),
@@ -94,6 +98,23 @@ pub(super) async fn show(
         may_remove: viewer.may_on(Right::Operate, &queue),
         remove: false,
     })
+}
+
+/// Returns warnings about the headers of `message` that its copy would lose or wrongly keep.
+fn cautions(message: &Message) -> Vec<String> {
+    let mut cautions = Vec::new();
+    if message.dead_letter.as_ref().is_some_and(|it| it.expired) {
+        cautions.push("The original has expired, but its copy can still be handled.".to_owned());
+    }
+    for (name, value) in text_properties(&message.header).iter() {
+        if is_compression(name, value) {
+            cautions.push(format!(
+                "The copy keeps the content encoding {value:?}. If you give it a body that is not \
+                 in that encoding, remove the property with the line \"{name}=\"."
+            ));
+        }
+    }
+    cautions
 }
 
 /// Returns a warning that the `resent` mark does not stop deliveries from `queue`. Returns an empty
@@ -158,6 +179,7 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
         queue: queue.to_string(),
         id: id.to_string(),
         error: Some(error.text().to_owned()),
+        cautions: Vec::new(),
         key: form.text("key").to_owned(),
         to: form.text("to").to_owned(),
         content_type: form.text("content-type").to_owned(),

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Context as _;
 use oncue_api_types::client::{MessageJson, Property, Resent};
-use oncue_core::amqp::{CONTENT_ENCODING, Publication};
+use oncue_core::amqp::{Publication, is_compression};
 use oncue_core::channel::envelope;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::names::QueueName;
@@ -18,9 +18,6 @@ use serde_json::{Map, Value, json};
 use super::{Context, put};
 use crate::args::messages::ResendArgs;
 use crate::client::{Request, decode};
-
-/// The content encodings that say that a body is not compressed.
-const PLAIN_ENCODINGS: [&str; 5] = ["", "identity", "binary", "utf-8", "utf8"];
 
 pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
     check_unset(&put::fields_json(&args.fields)?, &args.unset)?;
@@ -206,14 +203,11 @@ fn warn_of_headers(context: &Context, args: &ResendArgs, original: &MessageJson,
              after that time. To limit its lifetime, resend with --expiry",
         );
     }
-    // An HTTP put stores the encoding under the name of its header.
-    for property in [CONTENT_ENCODING, "content-encoding"] {
-        let given = args.fields.property.iter().map(|(name, _)| name);
-        let is_chosen = given.chain(&args.unset).any(|it| it == property);
-        if let Some(Property::One(encoding)) = original.properties.get(property)
-            && is_edited
-            && !is_chosen
-            && !PLAIN_ENCODINGS.contains(&encoding.to_ascii_lowercase().as_str())
+    for (property, value) in original.properties.iter().filter(|_| is_edited) {
+        let mut chosen = (args.fields.property.iter().map(|(name, _)| name)).chain(&args.unset);
+        if let Property::One(encoding) = value
+            && is_compression(property, encoding)
+            && !chosen.any(|it| it == property)
         {
             context.screen.say(&format!(
                 "warning: the copy has a new body, but keeps the content encoding {encoding:?}. \

@@ -24,8 +24,7 @@ pub const EXCHANGE: &str = "amqp-exchange";
 /// The property that shows the routing key with which a message was published.
 pub const ROUTING_KEY: &str = "amqp-routing-key";
 
-/// The property that shows a message's AMQP `content-encoding`.
-pub const CONTENT_ENCODING: &str = "amqp-content-encoding";
+const CONTENT_ENCODING: &str = "amqp-content-encoding";
 const MESSAGE_ID: &str = "amqp-message-id";
 const TIMESTAMP: &str = "amqp-timestamp";
 const TYPE: &str = "amqp-type";
@@ -71,6 +70,16 @@ fn is_derived_property(name: &str) -> bool {
         APP_ID,
     ];
     ALL.contains(&name)
+}
+
+/// Returns whether a message property says that the body is compressed, or otherwise encoded so
+/// that plain text cannot replace it.
+#[must_use]
+pub fn is_compression(name: &str, value: &str) -> bool {
+    const PLAIN: [&str; 5] = ["", "identity", "binary", "utf-8", "utf8"];
+    // An HTTP put stores the encoding under the name of its header.
+    [CONTENT_ENCODING, "content-encoding"].contains(&name)
+        && !PLAIN.iter().any(|it| it.eq_ignore_ascii_case(value))
 }
 
 /// Checks that a user may set the message property `name`.

@@ -17,8 +17,8 @@ mod value;
 
 pub use cursor::Malformed;
 pub use mapping::{
-    CONTENT_ENCODING, EXCHANGE, MAX_EXPIRATION, OWN_EXPIRY, OWN_PRIORITY, ROUTING_KEY, USER_ID,
-    check_settable, correlation_bytes, correlation_text, text_properties,
+    EXCHANGE, MAX_EXPIRATION, OWN_EXPIRY, OWN_PRIORITY, ROUTING_KEY, USER_ID, check_settable,
+    correlation_bytes, correlation_text, is_compression, text_properties,
 };
 pub use private_replies::private_reply_queues;
 pub use properties::Properties;

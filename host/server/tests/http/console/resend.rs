@@ -83,3 +83,15 @@ async fn the_form_warns_that_the_copy_is_not_delayed() {
     let page = host.page(&admin, &path).await;
     page.has("does not inherit the original's delay or expiry");
 }
+
+#[tokio::test]
+async fn the_form_warns_of_a_compressed_original() {
+    let server = Server::start().await;
+    server.queue("q").await;
+    for (encoding, is_warned) in [("gzip", true), ("utf-8", false)] {
+        let header = [("oncue-property-content-encoding", encoding)];
+        let id = server.put("q", &header, "x").await;
+        let page = get(&server, &format!("/queues/q/messages/{id}/resend")).await;
+        assert_eq!(page.text.contains("keeps the content encoding"), is_warned);
+    }
+}
