@@ -11,7 +11,7 @@ const IMPORT: &str = "from oncue_entry.snapshot import Snapshot\n\
     snapshot.add('OnMessage')";
 
 /// Libraries that the projects can import.
-const LIBRARIES: [(&str, &str); 8] = [
+const LIBRARIES: [(&str, &str); 14] = [
     (
         "conf",
         "mode = 'dev'\ndef use(name): global mode; mode = name",
@@ -26,6 +26,15 @@ const LIBRARIES: [(&str, &str); 8] = [
     ("sleeper", "from time import sleep"),
     ("codec", "import json\nNAME = json.JSONEncoder.name"),
     ("starter", "import logging\nlogging.basicConfig(level=50)"),
+    ("audit", "import logging\nLOG = logging.getLogger('audit')"),
+    ("weeks", "import calendar\nFIRST = calendar.firstweekday()"),
+    ("digits", "import decimal\nALL = decimal.getcontext().prec"),
+    ("switch", "import conf\nconf.use('switched')"),
+    ("reset", "import conf\nconf.use('reset')"),
+    (
+        "scanner",
+        "import os\nSET = [it for it in os.environ if it.startswith('STAGE')]",
+    ),
 ];
 
 /// Imports a project whose `app.py` begins with these lines; the error is what the build prints.
@@ -58,6 +67,12 @@ fn import_then(lines: &str, script: &str) -> Result<(), String> {
     write("../orjson.cpython-39-darwin.so", "");
     fs::create_dir_all(folder.join("modes")).expect("created");
     write("modes/__init__.py", "import os\nos.mode = 'dry'");
+    for stage in ["dev", "live"] {
+        fs::create_dir_all(folder.join(stage)).expect("created");
+        write(&format!("{stage}/account.py"), &format!("ID = '{stage}'"));
+    }
+    let helpers = "import calendar as dates\ndef sunday(): dates.setfirstweekday(6)";
+    write("helpers.py", helpers);
     let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
     write("app.py", &app);
     fs::create_dir_all(folder.join("out")).expect("created");
@@ -353,7 +368,7 @@ fn a_library_whose_import_depends_on_the_project_is_imported_in_the_instance() {
         "__import__('conf').use(stage)",
     ] {
         let lines = format!("import conf\n{change}\nimport engine, bus");
-        holds_in_an_instance(&lines, "engine.MODE == 'live' and 'bus' in preloaded");
+        holds_in_an_instance(&lines, "engine.MODE == 'live'");
     }
     for (lines, check) in [
         (
@@ -373,7 +388,6 @@ fn a_library_whose_import_depends_on_the_project_is_imported_in_the_instance() {
             "import freezer\nfreezer.start()\nimport sleeper",
             "sleeper.sleep is abs",
         ),
-        // Only the failure of the import in the second pass reveals this dependency.
         (
             "import json\nit = json.JSONEncoder\nit.name = stage\nimport codec",
             "codec.NAME == 'live'",
@@ -385,6 +399,82 @@ fn a_library_whose_import_depends_on_the_project_is_imported_in_the_instance() {
     ] {
         holds_in_an_instance(lines, check);
     }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn only_harmless_code_leaves_later_imports_to_the_build() {
+    require(&["python3"]);
+    for change in [
+        "import calendar\ncalendar.setfirstweekday(6)",
+        "if stage == 'live':\n import calendar\n calendar.setfirstweekday(6)",
+        "from calendar import *\nif stage == 'live': setfirstweekday(6)",
+        "from helpers import sunday as go\nif stage == 'live': go()",
+        "from helpers import *\nif stage == 'live': dates.setfirstweekday(6)",
+        "import helpers\nclass A:\n def go(self): helpers.sunday()\nif stage == 'live': A().go()",
+    ] {
+        holds_in_an_instance(&format!("{change}\nimport weeks"), "weeks.FIRST == 6");
+    }
+    for (lines, check) in [
+        (
+            "if stage == 'live':\n import logging\n class Masking(logging.Logger): pass\n \
+            logging.setLoggerClass(Masking)\nimport audit",
+            "type(audit.LOG) is Masking",
+        ),
+        (
+            "from decimal import *\ngetcontext().prec = 4\nimport digits",
+            "digits.ALL == 4",
+        ),
+        (
+            "if stage == 'live': import switch\nimport reset, conf",
+            "conf.mode == 'reset'",
+        ),
+        (
+            "import helpers, logging\nfrom decimal import Decimal\nfrom pathlib import Path\n\
+            logging.basicConfig(level=getattr(logging, os.getenv('LEVEL', 'INFO')))\n\
+            log = logging.getLogger(__name__)\n\
+            def number(name): return Decimal(os.environ.get(name, '1').strip())\n\
+            LIMITS = {'fee': number('FEE'), 'at': int(time.time()), 'in': Path(__file__).parent}\n\
+            import audit, weeks",
+            "{'audit', 'weeks'} <= preloaded",
+        ),
+    ] {
+        holds_in_an_instance(lines, check);
+    }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_module_that_only_an_instance_imports_is_compiled_but_not_run() {
+    require(&["python3"]);
+    let lines = "if os.getenv('STAGE'): import engine, fractions, helpers";
+    let script = format!(
+        "{START}\nfrom oncue_entry.imports import compiled\n\
+        assert {{'engine', 'conf', 'fractions', 'calendar'}} <= compiled.keys() - preloaded\n\
+        assert 'helpers' in own - preloaded"
+    );
+    let script = format!("from oncue_entry.imports import own\nown = set(own)\n{script}");
+    assert_eq!(import_then(lines, &script), Ok(()));
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn an_instance_follows_its_own_search_path() {
+    require(&["python3"]);
+    let lines = "import sys\nsys.path.insert(0, os.path.abspath(stage))\nimport account";
+    holds_in_an_instance(lines, "account.ID == 'live'");
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_package_that_scans_the_environment_is_deferred_or_reported() {
+    require(&["python3"]);
+    holds_in_an_instance("import scanner", "scanner.SET == ['STAGE']");
+    // The script fails on purpose, because only a failure returns the standard error.
+    let script = format!("import os\nos.environ['OTHER'] = 'a'\n{START}\nos._exit(1)");
+    let said = import_then("import scanner", &script).expect_err("exits");
+    assert!(said.contains("scanner read STAGE"), "{said}");
+    assert!(!said.contains("OTHER"), "{said}");
 }
 
 #[test]

@@ -1,100 +1,85 @@
 """Finds the library modules whose import may depend on what the project did before it. Importing
 one of them ahead of the project could change its behaviour, so `preload` leaves it to the instance.
 
-A package is *affected* once the project may have changed it. A module is *deferred* if its import
-uses an affected package, the project's code, or a variable that the project names or sets, or if an
-instance might not import it. A needless deferral only costs time, so the rules err on that side."""
+The rule is closed: only the names in `HARMLESS` leave later imports alone. Any other mention of a
+tested library *affects* that library, and a mention of any other package affects every package.
+Mentions are found in the source, because an instance may take a branch that the build does not.
+Variables need no tracking, because code must mention a package to obtain one of its objects."""
 
 import ast
-import dis
 import sys
+from collections import defaultdict
 from collections.abc import Iterator
 from importlib.machinery import ModuleSpec
 from itertools import takewhile
-from types import FrameType, ModuleType
+from types import FrameType
 from typing import Any
 
 from . import imports
 
 LOAD = vars(sys.modules["_frozen_importlib"])["_load_unlocked"].__code__
-# These packages are harmless to import, and calling them does not change how a later import
-# behaves, except through `SETTERS`. Any use of another package affects it.
-STABLE = {*sys.stdlib_module_names, "oncue", "oncue_entry", "wit_world"}
+# Using one of these libraries does not change how a package that is unrelated to it is imported.
+TESTED = {"annotated_types", "pydantic", "pydantic_core", "pydantic_settings", "typing_inspection"}
+TESTED |= {"boto3", "botocore", "jmespath", "s3transfer", "dateutil", "pytz", "six"}
+TESTED |= {"anyio", "certifi", "charset_normalizer", "h11", "httpcore", "httpx", "idna"}
+TESTED |= {"jwt", "marshmallow", "openpyxl", "redis", "requests", "sqlalchemy", "urllib3"}
+# These packages are harmless to import.
+STABLE = {*TESTED, *sys.stdlib_module_names, "oncue", "oncue_entry", "wit_world"}
 STABLE |= {"componentize_py_async_support", "componentize_py_runtime", "componentize_py_types"}
-STABLE |= {"annotated_types", "pydantic", "pydantic_core", "typing_extensions", "typing_inspection"}
-STABLE |= {"boto3", "botocore", "jmespath", "s3transfer", "dateutil", "pytz", "six"}
-STABLE |= {"anyio", "certifi", "charset_normalizer", "h11", "httpcore", "httpx", "idna"}
-STABLE |= {"jwt", "marshmallow", "openpyxl", "redis", "requests", "sqlalchemy", "urllib3"}
-SETTERS = tuple(
-    """decimal.getcontext decimal.set logging.config. logging.set socket.set sys.meta_path.
-    sys.modules.pop sys.modules.set sys.modules.update unittest.mock.patch""".split()
+STABLE |= {"typing_extensions"}
+# These names and their attributes are harmless to read and call. `ImportOrder` follows environment
+# variables and the configuration of loggers separately.
+HARMLESS = set(
+    """abc base64 collections contextlib.contextmanager contextlib.suppress dataclasses datetime
+    decimal.Decimal enum fractions functools hashlib itertools json.dumps json.loads math operator
+    os.environ os.getenv os.getpid os.path os.urandom pathlib re.compile secrets string time.time
+    time.gmtime time.monotonic time.perf_counter time.strftime time.time_ns typing urllib.parse
+    typing_extensions uuid zoneinfo.ZoneInfo sys.platform sys.stderr sys.stdout sys.version_info
+    logging.basicConfig logging.getLogger logging.Formatter logging.StreamHandler logging.debug
+    logging.info logging.warning logging.error componentize_py_types oncue wit_world""".split()
 )
-# A change to one of these can affect a module that does not import it.
-GLOBAL = ("builtins.", "sys.meta_path", "sys.modules", "unittest.mock.patch")
+# Constants such as `logging.INFO` are harmless in these modules.
+WITH_CONSTANTS = {"decimal", "logging", "re"}
+# These built-in functions can reach a package without naming it.
+REFLECTION = {"__builtins__", "__import__", "delattr", "eval", "exec", "setattr"}
+REFLECTION |= {"globals", "locals", "vars"}
 EVERY_PACKAGE = "*"
-# Variables are tracked by name, and a module that the search path no longer finds fails to preload.
-# Imports do not use the hooks.
-IGNORED = ("os.environ", "sys.path", "sys.excepthook", "sys.unraisablehook")
+
+Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
 
 
 def _package(module: object) -> str:
     return module.partition(".")[0] if isinstance(module, str) else ""
 
 
-def _imported_names(tree: ast.AST) -> Iterator[tuple[str, str]]:
-    """Yields each name that an absolute import binds, and the full name of its value."""
-    for node in ast.walk(tree):
-        if isinstance(node, ast.ImportFrom) and not node.level:
-            yield from ((it.asname or it.name, f"{node.module}.{it.name}") for it in node.names)
-        elif isinstance(node, ast.Import):
-            for it in node.names:
-                yield it.asname or _package(it.name), it.name if it.asname else _package(it.name)
-
-
-def _changed(node: ast.AST) -> ast.expr | None:
-    """Returns the expression whose value the node assigns to or deletes from."""
-    match node:
-        case ast.Call(ast.Name("setattr" | "delattr"), [target, *_]):
-            return ast.Attribute(target, "")
-        case ast.Attribute() | ast.Subscript() if not isinstance(node.ctx, ast.Load):
-            return node
-    return None
-
-
-def _full_name(node: ast.AST, names: dict[str, str]) -> str:
-    """Returns the dotted name of an expression that starts with an imported name, or else ""."""
-    match node:
-        case ast.Name(name):
-            return names.get(name, "")
-        case ast.Attribute(value, attribute):
-            return (owner := _full_name(value, names)) and f"{owner}.{attribute}"
-        case ast.Subscript(value) | ast.Call(value):
-            return _full_name(value, names)
-    return ""
-
-
-def _effects(tree: ast.AST) -> Iterator[tuple[int, str]]:
-    """Yields the line and package of each possible change. The source is used because an instance
-    may take a branch that the build does not."""
-    bound = list(_imported_names(tree))
-    names = dict(bound)
-    for name, path in bound:
-        if _package(path) not in STABLE:
-            # Another module may use the name once this module has finished.
-            yield 0 if name == "*" else sys.maxsize, _package(path)
-    for node in ast.walk(tree):
-        if not isinstance(node, ast.expr):
-            continue
-        target = _changed(node)
-        path = _full_name(target or node, names)
-        if not path or path.startswith(IGNORED):
-            continue
-        if target or path.startswith(SETTERS) or _package(path) not in STABLE:
-            yield node.lineno, EVERY_PACKAGE if path.startswith(GLOBAL) else _package(path)
-
-
-def _is_import(node: ast.stmt) -> bool:
+def _is_import(node: ast.AST) -> bool:
     return isinstance(node, (ast.Import, ast.ImportFrom))
+
+
+def _is_harmless(path: str) -> bool:
+    module, _, name = path.rpartition(".")
+    is_constant = module in WITH_CONSTANTS and name.isupper()
+    return is_constant or not HARMLESS.isdisjoint(imports.lineage(path))
+
+
+def _scope(path: str) -> str:
+    """Returns the package that a use of a library's object may change."""
+    return _package(path) if _package(path) in TESTED else EVERY_PACKAGE
+
+
+def _dotted(node: ast.AST) -> list[str]:
+    """Returns the parts of an expression such as `a.b.c`, or nothing for another expression."""
+    if isinstance(node, ast.Attribute):
+        return (owner := _dotted(node.value)) and [*owner, node.attr]
+    return [node.id] if isinstance(node, ast.Name) else []
+
+
+def _children(node: ast.AST) -> Iterator[ast.AST]:
+    """Yields the children of a node, except for annotations that only name types."""
+    annotation = getattr(node, "annotation", None) or getattr(node, "returns", None)
+    for child in imports.live_children(node):
+        if child is not annotation or any(isinstance(it, ast.Call) for it in ast.walk(child)):
+            yield child
 
 
 class _Source:
@@ -102,14 +87,117 @@ class _Source:
 
     def __init__(self, module: str) -> None:
         spec: Any = imports.own[module][0]
-        tree = ast.parse(spec.loader.get_data(spec.origin))
-        self.effects = set(_effects(tree))
-        statements = list(filter(_is_import, tree.body))
-        for node in tree.body:
+        self.package: str = spec.parent
+        self.tree = ast.parse(spec.loader.get_data(spec.origin))
+        # The full names that each imported name may have, and the definitions of each other name.
+        self.imported: dict[str, set[str]] = defaultdict(set)
+        self.defined: dict[str, list[Definition]] = defaultdict(list)
+        for node in ast.walk(self.tree):
+            if isinstance(node, Definition):
+                self.defined[node.name].append(node)
+            elif isinstance(node, ast.Import):
+                for it in node.names:
+                    path = it.name if it.asname else _package(it.name)
+                    self.imported[it.asname or path].add(path)
+            elif isinstance(node, ast.ImportFrom):
+                paths = imports.imported_names(node, self.package)
+                for it, path in zip(node.names, paths, strict=True):
+                    self.imported[it.asname or it.name].add(path)
+        statements = list(filter(_is_import, self.tree.body))
+        for node in self.tree.body:
             if isinstance(node, ast.Try):
                 statements += takewhile(_is_import, node.body)
-        # The lines of the import statements that run whenever the module does.
-        self.certain_imports = {it.lineno for it in statements}
+        # The import statements that run whenever the module does.
+        self.certain_imports: set[ast.AST] = set(statements)
+
+
+class _Effects:
+    """Finds the packages that the project's top-level code may change."""
+
+    def __init__(self) -> None:
+        self._sources: dict[str, _Source] = {}
+        # The statements and definitions whose effects have been reported.
+        self._seen: set[ast.AST] = set()
+
+    def source(self, module: str) -> _Source:
+        if module not in self._sources:
+            self._sources[module] = _Source(module)
+        return self._sources[module]
+
+    def up_to(self, module: str, line: int) -> Iterator[str]:
+        """Yields the new effects of the module's statements that begin at or before a line."""
+        source = self.source(module)
+        for node in source.tree.body:
+            start = min(it.lineno for it in (node, *getattr(node, "decorator_list", ())))
+            if start <= line and node not in self._seen:
+                self._seen.add(node)
+                yield from self._of(source, node, is_called=False)
+
+    def _resolve(
+        self, source: _Source, parts: list[str], visited: tuple[_Source, ...] = ()
+    ) -> Iterator[str | tuple[_Source, Definition]]:
+        """Yields each library object and each definition that a dotted name may refer to."""
+        name, *rest = parts
+        yield from ((source, it) for it in source.defined.get(name, ()))
+        paths = set(source.imported.get(name, ()))
+        for module in (it.removesuffix(".*") for it in source.imported.get("*", ())):
+            is_known = module in sys.modules and module not in imports.own
+            if not is_known or name in dir(sys.modules[module]):
+                paths.add(f"{module}.{name}")
+        for path in (".".join([it, *rest]) for it in paths):
+            owners = [it for it in imports.lineage(path) if it in imports.own]
+            if not owners or owners[-1] == path:
+                yield path
+            elif (owner := self.source(owners[-1])) not in visited:
+                inner = path.removeprefix(f"{owners[-1]}.").split(".")
+                yield from self._resolve(owner, inner, (*visited, source))
+
+    def _of_name(self, source: _Source, parts: list[str]) -> Iterator[str]:
+        if parts[0] in REFLECTION:
+            yield EVERY_PACKAGE
+        for target in self._resolve(source, parts):
+            if isinstance(target, str):
+                yield from () if _is_harmless(target) else [_scope(target)]
+            else:
+                yield from self._of_body(*target)
+
+    def _of_body(self, source: _Source, definition: Definition) -> Iterator[str]:
+        """Yields the effects of calling a function, or any method of a class."""
+        for node in (*definition.body, *getattr(definition, "bases", ())):
+            if node not in self._seen:
+                self._seen.add(node)
+                yield from self._of(source, node, is_called=True)
+
+    def _targets(self, source: _Source, node: ast.AST) -> list[object]:
+        parts = _dotted(node.func if isinstance(node, ast.Call) else node)
+        return list(self._resolve(source, parts)) if parts else []
+
+    def _of(self, source: _Source, node: ast.AST, is_called: bool) -> Iterator[str]:
+        """Yields the effects of a node, and if `is_called`, of the functions that it defines."""
+        children = list(_children(node))
+        match node:
+            case ast.Import() | ast.ImportFrom() if node not in source.certain_imports:
+                names = imports.imported_names(node, source.package)
+                if not STABLE.issuperset(map(_package, names)):
+                    yield EVERY_PACKAGE
+            case ast.Attribute(ast.Name("self" | "cls")):
+                pass
+            case ast.Attribute(owner) if not isinstance(node.ctx, ast.Load):
+                for target in self._targets(source, owner) or [None]:
+                    yield _scope(target) if isinstance(target, str) else EVERY_PACKAGE
+            case ast.Name(ctx=ast.Load()) | ast.Attribute() if parts := _dotted(node):
+                yield from self._of_name(source, parts)
+                return
+            case ast.Call(ast.Name("getattr"), [ast.Name("logging"), ast.Name() | ast.Call(), *_]):
+                # This is the usual way to look up a log level by its name.
+                children = list(node.args[1:])
+            case ast.FunctionDef() | ast.AsyncFunctionDef() if not is_called:
+                # A decorator may call the function.
+                users = [it for use in node.decorator_list for it in self._targets(source, use)]
+                if all(isinstance(it, str) and _is_harmless(it) for it in users):
+                    children = [it for it in children if it not in node.body]
+        for child in children:
+            yield from self._of(source, child, is_called)
 
 
 def _own_frames(frame: FrameType | None) -> Iterator[FrameType]:
@@ -119,17 +207,17 @@ def _own_frames(frame: FrameType | None) -> Iterator[FrameType]:
         frame = frame.f_back
 
 
-def _is_project_call(frame: FrameType) -> bool:
-    """Returns whether the project called this function, other than by an import statement."""
-    for caller in _own_frames(frame):
-        return not dis.opname[caller.f_code.co_code[caller.f_lasti]].startswith("IMPORT_")
+def _depends_on_log_settings(frame: FrameType) -> bool:
+    """Returns whether a library's call into `logging` may depend on the project's configuration."""
+    match frame.f_code.co_name:
+        case "basicConfig":
+            # Only the first call has an effect.
+            return imports.mentions("logging")
+        case "setLevel":
+            return getattr(frame.f_locals["self"], "name", None) in imports.own_strings()
+        case "getEffectiveLevel" | "isEnabledFor":
+            return imports.mentions("basicConfig") or imports.mentions("setLevel")
     return False
-
-
-def _standard_library() -> Iterator[tuple[str, dict[str, Any]]]:
-    for name, module in list(sys.modules.items()):
-        if type(module) is ModuleType and _package(name) in sys.stdlib_module_names:
-            yield name, vars(module)
 
 
 def _is_library(spec: ModuleSpec) -> bool:
@@ -146,15 +234,16 @@ class ImportOrder:
         # The library modules, in the order in which their imports began.
         self.modules: dict[str, ModuleSpec] = {}
         self.deferred: set[str] = set()
+        # The modules that were imported before the project could have changed any package.
+        self.early: set[str] = set()
+        self._effects = _Effects()
+        self._is_early = True
         self._affected: set[str] = set()
         self._assigned: set[str] = set()
         # Deferring one of these modules would also defer the stable package that imports it.
         self._needed_by_stable: set[str] = set()
         # The imports in progress: a library module and its position in `modules`, or `None`.
         self._stack: list[tuple[str, int] | None] = []
-        self._sources: dict[str, _Source] = {}
-        # The standard library's globals before the project called a package that might patch them.
-        self._unpatched: dict[str, dict[str, Any]] = {}
 
     def _is_in_library(self) -> bool:
         return bool(self._stack and self._stack[-1])
@@ -170,23 +259,15 @@ class ImportOrder:
         elif module in imports.own:
             self._defer()
         elif not self._is_in_library():
-            self._note_use(_package(module), frame)
+            return
         elif code.co_name == "<module>":
             if not self._affected.isdisjoint(map(_package, code.co_names)):
                 self._defer()
-        elif code.co_name == "basicConfig" and imports.mentions("basicConfig"):
-            # Only the first call has an effect.
+        elif module == "logging":
+            if _depends_on_log_settings(frame):
+                self._defer()
+        elif (package := _package(module)) in self._affected and package in TESTED:
             self._defer()
-        elif (package := _package(module)) in self._affected and package not in STABLE:
-            self._defer()
-
-    def _note_use(self, package: str, frame: FrameType) -> None:
-        if package in STABLE or (package in self._affected and self._unpatched):
-            return
-        if package in sys.modules and _is_project_call(frame):
-            self._affected.add(package)
-            if not self._unpatched:
-                self._unpatched = {name: dict(values) for name, values in _standard_library()}
 
     def note_return(self) -> None:
         """Handles the end of `LOAD`, whether or not the import succeeded."""
@@ -198,15 +279,18 @@ class ImportOrder:
             # The module may have prepared for the imports that it made.
             nested -= self._needed_by_stable
             self.deferred.update(nested)
-            self._affected.update(map(_package, (name, *nested)))
+            # A later import may depend on what the import of an unknown package does.
+            self._affected.add(_package(name) if _package(name) in STABLE else EVERY_PACKAGE)
         elif _package(name) in STABLE:
             self._needed_by_stable.update(nested)
 
     def note_variable(self, name: object) -> None:
         """Handles a read of one environment variable, or of all if `name` is `None`."""
-        if not self._is_in_library():
+        if not self._stack or not (reader := self._stack[-1]):
             return
-        if self._assigned if name is None else name in self._assigned | imports.own_strings():
+        # Deferring a stable package for every variable that it supports would cost too much.
+        is_set = bool(self._assigned) if name is None else name in self._assigned
+        if is_set or name in imports.own_strings() or _package(reader[0]) not in STABLE:
             self._defer()
 
     def note_assignment(self, name: str) -> None:
@@ -221,39 +305,28 @@ class ImportOrder:
         package, is_skippable = _package(spec.name), False
         if not self._is_in_library():
             is_skippable = package not in STABLE and not self._is_certain(frame)
-            self._add_patches()
             self._add_effects(frame)
         self._stack.append((spec.name, len(self.modules)))
         self.modules.setdefault(spec.name, spec)
+        if self._is_early:
+            self.early.add(spec.name)
         if is_skippable or {EVERY_PACKAGE, package} & self._affected:
             self._defer()
-
-    def _source(self, module: str) -> _Source:
-        if module not in self._sources:
-            self._sources[module] = _Source(module)
-        return self._sources[module]
 
     def _is_certain(self, frame: FrameType) -> bool:
         """Returns whether every instance makes the current import."""
         callers = list(_own_frames(frame))
-        return bool(callers) and all(
-            it.f_lineno in self._source(it.f_globals["__name__"]).certain_imports for it in callers
-        )
-
-    def _add_patches(self) -> None:
-        for name, values in _standard_library() if self._unpatched else ():
-            before = self._unpatched.get(name, {})
-            if any(values.get(key) is not it and callable(it) for key, it in before.items()):
-                self._affected.add(_package(name))
-        self._unpatched = {}
+        for caller in callers:
+            statements: Any = self._effects.source(caller.f_globals["__name__"]).certain_imports
+            if all(it.lineno != caller.f_lineno for it in statements):
+                return False
+        return bool(callers)
 
     def _add_effects(self, frame: FrameType) -> None:
         """Adds the packages that the project's source may change before the current line."""
         running = [it for it in _own_frames(frame) if it.f_code.co_name == "<module>"]
         lines = {it.f_globals["__name__"]: it.f_lineno for it in running}
-        for name in imports.own.keys() & sys.modules.keys():
-            for line, package in self._source(name).effects:
-                is_loaded = package == EVERY_PACKAGE or package in sys.modules
-                is_own = package in imports.own
-                if is_loaded and not is_own and line <= lines.get(name, sys.maxsize):
-                    self._affected.add(package)
+        for name in list(imports.own) if self._is_early else ():
+            effects = set(self._effects.up_to(name, lines.get(name, sys.maxsize)))
+            self._affected |= effects
+            self._is_early &= EVERY_PACKAGE not in effects

@@ -1,14 +1,15 @@
 """Adapts libraries as they are imported, and imports at build time what the project will need. A
 module that is first imported by a running handler is compiled from `archive`, in each instance."""
 
+import ast
 import contextlib
 import dis
 import importlib
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from inspect import CO_COROUTINE
-from os.path import dirname
+from os.path import dirname, normpath
 from types import CodeType, ModuleType
 
 from . import unsupported
@@ -54,6 +55,8 @@ ENCODINGS = (
     "utf_8_sig utf_16 utf_16_be utf_16_le utf_32 utf_32_be utf_32_le"
 )
 
+# The search path before the project has run. `Snapshot` fills it in.
+INITIAL_PATH: list[str] = []
 # The project's own modules, by name: how each was found, and its code.
 own: dict[str, tuple[ModuleSpec, CodeType]] = {}
 # The project's modules that ran at build time although only a function imports them.
@@ -100,16 +103,31 @@ class _Ssl(SourceFileLoader):
 REPLACED = {"socket": _Socket, "ssl": _Ssl}
 
 
+def _folder(source: str) -> str:
+    """Returns the entry of the search path in which a module's source is found."""
+    return dirname(source.removesuffix("/__init__.py"))
+
+
+def _is_found_first(spec: ModuleSpec, path: Sequence[str] | None) -> bool:
+    """Returns whether a search, whose path may differ from the build's, leads to a kept module."""
+    source = spec.origin or ""
+    # Searching is expensive, and the path is usually unchanged.
+    is_usual = sys.path == INITIAL_PATH if path is None else len(path) == 1
+    if is_usual and _folder(source) in (path or sys.path):
+        return True
+    found = PathFinder.find_spec(spec.name, path)
+    return found is not None and normpath(found.origin or "") == normpath(source)
+
+
 class Finder:
     """Keeps the code of the project's modules, so that an instance needs no files for them."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if name in own:
-            return own[name][0]
-        if name in compiled:
-            return compiled[name]
+        kept = own[name][0] if name in own else compiled.get(name)
+        if kept and _is_found_first(kept, path):
+            return kept
         spec = PathFinder.find_spec(name, path, target)
         if spec is None:
             unsupported.note_missing(name, path)
@@ -121,7 +139,17 @@ class Finder:
         elif name in REPLACED:
             spec.loader = REPLACED[name](name, file)
         elif file.startswith(PROJECT) and not file.startswith(KIT):
-            own[name] = (spec, compile(spec.loader.get_data(file), file, "exec"))
+            try:
+                source = spec.loader.get_data(file)
+            except RuntimeError as error:
+                if not kept:
+                    raise
+                raise RuntimeError(
+                    f"the search path leads to {file.removeprefix(PROJECT)}, but the build found "
+                    f"{name} in {str(kept.origin).removeprefix(PROJECT)}; give the modules "
+                    "different names, and choose between them with if and import statements"
+                ) from error
+            own[name] = (spec, compile(source, file, "exec"))
             spec.loader = _Own(name, file)
         return spec
 
@@ -130,13 +158,87 @@ def keep(name: str, source: str) -> None:
     """Compiles a module without running it, so that an instance can import it cheaply."""
     if name in own or name in compiled:
         return
-    spec = Finder().find_spec(name, [dirname(source.removesuffix("/__init__.py"))])
+    spec = Finder().find_spec(name, [_folder(source)])
     if spec and name not in own and isinstance(spec.loader, SourceFileLoader):
         # The project may have caught this error in the first pass. An instance meets it again.
         with contextlib.suppress(SyntaxError):
             code = spec.loader.source_to_code(spec.loader.get_data(source), source)
             vars(spec.loader)["get_code"] = lambda _: _release(name, code)
             compiled[name] = spec
+
+
+def lineage(name: str) -> list[str]:
+    """Returns the names of a module and of the packages that contain it."""
+    parts = name.split(".")
+    return [".".join(parts[: count + 1]) for count in range(len(parts))]
+
+
+def imported_names(node: ast.Import | ast.ImportFrom, package: str) -> list[str]:
+    """Returns the full name of each module or attribute that a statement in `package` imports."""
+    if isinstance(node, ast.Import):
+        return [it.name for it in node.names]
+    base = package.rsplit(".", node.level - 1)[0] if node.level else ""
+    return [".".join(filter(None, (base, node.module, it.name))) for it in node.names]
+
+
+def live_children(node: ast.AST) -> Iterable[ast.AST]:
+    """Returns the children of a node, except for a branch that never runs in a handler."""
+    match node:
+        case ast.If(
+            ast.Name("TYPE_CHECKING")
+            | ast.Attribute(_, "TYPE_CHECKING")
+            | ast.Compare(ast.Name("__name__"), [ast.Eq()], [ast.Constant("__main__")])
+        ):
+            return node.orelse
+    return ast.iter_child_nodes(node)
+
+
+def _possible_imports(node: ast.AST, spec: ModuleSpec) -> Iterator[str]:
+    """Yields what a module may import. A library's functions are left to `archive`."""
+    if isinstance(node, (ast.Import, ast.ImportFrom)):
+        yield from imported_names(node, spec.parent or "")
+    elif spec.name in own or not isinstance(node, (ast.expr, ast.FunctionDef)):
+        for child in live_children(node):
+            yield from _possible_imports(child, spec)
+
+
+def _locate(name: str) -> Iterator[ModuleSpec]:
+    """Yields the specs of a module and its packages that are not imported, without running any."""
+    path = None
+    for part in lineage(name):
+        if part in sys.modules:
+            path = getattr(sys.modules[part], "__dict__", {}).get("__path__")
+        elif spec := Finder().find_spec(part, path):
+            yield spec
+            path = spec.submodule_search_locations
+        else:
+            return
+        if path is None:
+            return
+        # The path of a namespace package changes with `sys.path`.
+        path = list(path)
+
+
+def keep_skipped_imports() -> None:
+    """Compiles the modules that only another run of the project's top-level code would import."""
+    names = [module for use, module in ON_FIRST_USE.items() if mentions(use)]
+    unread, seen = [spec for spec, _ in own.values()], set(own)
+    while unread or names:
+        # An instance meets the error again if it makes the import. `KeyError` is raised for a
+        # namespace package whose parent is not imported.
+        with contextlib.suppress(KeyError, SyntaxError):
+            if not names:
+                spec = unread.pop()
+                names += _possible_imports(ast.parse(spec.loader.get_data(spec.origin)), spec)
+                continue
+            for spec in _locate(names.pop()):
+                if spec.name not in seen and isinstance(spec.loader, SourceFileLoader):
+                    seen.add(spec.name)
+                    keep(spec.name, spec.loader.path)
+                    unread.append(spec)
+    # Its adapter must choose the services to copy. This pass of the build is discarded.
+    if "botocore.session" in compiled:
+        importlib.import_module("botocore.session")
 
 
 def _functions(code: CodeType) -> Iterator[CodeType]:

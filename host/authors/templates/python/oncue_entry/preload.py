@@ -31,14 +31,10 @@ class Plan(NamedTuple):
     libraries: list[str]
     deferred: set[str]
     native: set[str]
+    # The modules to import first, with all that they import, even if those modules are deferred.
+    required: list[str]
     excluded_folders: set[str]
     warnings: str
-
-
-def _lineage(name: str) -> list[str]:
-    """Returns the names of a module and of the packages that contain it."""
-    parts = name.split(".")
-    return [".".join(parts[: count + 1]) for count in range(len(parts))]
 
 
 def _is_kit(name: str) -> bool:
@@ -56,15 +52,19 @@ def _restart(plan: Plan) -> NoReturn:
 def end_first_pass(order: ImportOrder) -> NoReturn:
     """Writes the plan, and fails so that this interpreter is not saved."""
     specs: list[ModuleSpec] = [*order.modules.values(), *(it for it, _ in imports.own.values())]
+    specs += imports.compiled.values()
     sources = {it.name: it.origin for it in specs if it.origin and it.origin.endswith(".py")}
-    loaded = [it for it in order.modules if all(name in sys.modules for name in _lineage(it))]
+    loaded = [it for it in order.modules if sys.modules.keys() >= set(imports.lineage(it))]
     # An adapter is imported by the library that it adapts.
     libraries = [it for it in loaded if not _is_kit(it)]
-    deferred = {it for it in libraries if not order.deferred.isdisjoint(_lineage(it))}
+    deferred = {it for it in libraries if not order.deferred.isdisjoint(imports.lineage(it))}
     native = {it.name for it in specs if isinstance(it.loader, ExtensionFileLoader)}
+    native = {it for it in native if it.partition(".")[0] not in sys.stdlib_module_names}
+    # An instance cannot load a native extension. The core of pydantic has no settings to miss.
+    required = sorted(native & order.early & deferred | {"pydantic_core"} & sources.keys())
     with open(exits.WARNINGS) as file:
         warnings = file.read()
-    _restart(Plan(sources, libraries, deferred, native, archive.excluded, warnings))
+    _restart(Plan(sources, libraries, deferred, native, required, archive.excluded, warnings))
 
 
 def read_plan() -> Plan | None:
@@ -97,15 +97,21 @@ def _import_libraries(plan: Plan) -> set[str]:
 
 def run(plan: Plan) -> None:
     """Imports the libraries that do not depend on the project, and compiles the other modules."""
+    for name, source in plan.sources.items():
+        if source.startswith(imports.PROJECT) and not source.startswith(imports.KIT):
+            imports.keep(name, source)
+    imports.refused = []
+    for name in plan.required:
+        importlib.import_module(name)
+    imports.refused = None
+    plan.deferred.difference_update(sys.modules)
     if native := sorted(plan.native & plan.deferred):
         raise RuntimeError(
             f"the native extension {native[0]} can only be imported at build time, but its import "
             "may depend on the project's earlier code; import its package first in app.py"
         )
-    for name, source in plan.sources.items():
-        is_own = source.startswith(imports.PROJECT) and not source.startswith(imports.KIT)
-        if is_own or name in plan.deferred:
-            imports.keep(name, source)
+    for name in plan.deferred & plan.sources.keys():
+        imports.keep(name, plan.sources[name])
     if failed := _import_libraries(plan):
         _restart(plan._replace(deferred=plan.deferred | failed))
     for name in plan.sources.keys() - sys.modules.keys():

@@ -75,6 +75,20 @@ def _is_literal(value: object, frame: FrameType | None) -> bool:
     return False
 
 
+def _scanned_prefixes(frame: FrameType | None, package: str) -> set[str]:
+    """Returns the likely prefixes of the variables that a scan of the environment looks for: the
+    package's name, and the upper-case names in the code that makes the scan."""
+    values: list[object] = [package.upper()]
+    while frame is not None:
+        values += (*frame.f_code.co_consts, *frame.f_locals.values())
+        frame = None if frame.f_code.co_name == "<module>" else frame.f_back
+    for value in values:
+        if type(value) is CodeType:
+            values += value.co_consts
+    names = (it for it in values if type(it) is str and it.isidentifier() and it.isupper())
+    return {f"{it.rstrip('_')}_" for it in names}
+
+
 def _has_getpid_function(code: CodeType) -> bool:
     nested = [it for it in code.co_consts if isinstance(it, CodeType)]
     return any("getpid" in it.co_names or _has_getpid_function(it) for it in nested)
@@ -146,11 +160,14 @@ class Snapshot:
         self._reading_clock: set[str] = set()
         # The variables that installed packages read at import: the package, and the value it got.
         self._variables: dict[str, tuple[str, str | None]] = {}
+        # The prefixes that installed packages may have searched the environment for, and by whom.
+        self._prefixes: dict[str, str] = {}
         # The variables that installed packages set at import. An instance starts without them.
         self._defaults: dict[str, str] = {}
         self._pid = 1
         vars(os).update(getpid=self._getpid)
         exits.install()
+        imports.INITIAL_PATH[:] = sys.path
         sys.meta_path.insert(sys.meta_path.index(PathFinder), imports.Finder())
 
     def add(self, class_name: str) -> None:
@@ -182,6 +199,8 @@ class Snapshot:
             sys.setprofile(None)
         if not self._plan:
             self._check()
+            if self._varies:
+                imports.keep_skipped_imports()
         # componentize-py itself seeds the generator behind the functions of `random`.
         self._unseeded = [it for it in self._generators if it is not SHARED_GENERATOR]
         # Neither the collector nor the search for unfinished work need look at what exists so far.
@@ -291,12 +310,15 @@ class Snapshot:
         for package in packages - {"oncue", "oncue_entry"}:
             if isinstance(name, str):
                 self._variables.setdefault(name, (package, os.environ.get(name)))
+            else:
+                self._prefixes |= dict.fromkeys(_scanned_prefixes(frame, package), package)
 
     def _warn_of_missed_variables(self) -> None:
         # This is not an error, because the package may read the variable again when it is used.
-        for name in self._variables.keys() & os.environ:
-            package, value = self._variables[name]
-            if os.environ[name] not in (value, self._defaults.get(name)):
+        for name in os.environ:
+            scanners = (it for key, it in self._prefixes.items() if f"{name}_".startswith(key))
+            package, value = self._variables.get(name) or (next(scanners, ""), None)
+            if package and os.environ[name] not in (value, self._defaults.get(name)):
                 print(
                     f"warning: the package {package} read {name} when the build imported it, so "
                     "it may ignore the value that is set now; configure the package in your code",
@@ -334,7 +356,7 @@ class Snapshot:
                 os.environ.setdefault(name, value)
             if self._varies:
                 self._import_project()
-            if self._variables:
+            if self._variables or self._prefixes:
                 self._warn_of_missed_variables()
         return self._handlers[class_name]
 
