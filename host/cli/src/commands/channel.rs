@@ -28,10 +28,11 @@ const AFTER_RESTORE: [&str; 3] = [
 ];
 
 /// A warning for resetting a channel whose sender has gone back to an earlier state.
-const REPEATED_OUTPUT: &str = "handlers and schedules repeat the work that this queue manager has \
-    forgotten, and the receiver cannot recognise their output as duplicates. --set-aside covers \
-    only the output that is already waiting. Before you reset, resume the host and wait until the \
-    older messages on its other queues have been handled, including the delayed ones";
+const REPEATED_OUTPUT: &str = "handlers, consumers and schedules repeat the work that this queue \
+    manager has forgotten, and the receiver cannot recognise their output as duplicates. \
+    --set-aside therefore sets aside every waiting message, but it cannot cover later output. \
+    Before you reset, resume the host and wait until the older messages on its other queues have \
+    been handled, including the delayed ones";
 
 /// A warning for resetting a channel with `--set-aside`. That option dead-letters the messages
 /// whose delivery is unconfirmed, and also any later messages in the same message groups.

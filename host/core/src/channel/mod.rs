@@ -301,8 +301,7 @@ impl Progress {
         };
         let doubled = match self.doubts_backlog(cause, theirs) {
             true => {
-                "Waiting messages from before this host started, and the output of handlers and \
-                 schedules that repeat earlier work,"
+                "Waiting messages from before this host started, and any that repeat earlier work,"
             }
             false => "Messages that were sent but not confirmed",
         };

@@ -27,9 +27,6 @@ pub const MAX_TEXT: usize = 256;
 /// - A client that used a key first would make a later import skip that message as a duplicate.
 pub const IMPORT_KEY_PREFIX: &str = "oncue-import:";
 
-/// The `put-by` header of the messages that a schedule puts.
-pub(crate) const PUT_BY_SCHEDULE: &str = "oncue.schedule";
-
 /// The idempotency key prefix that is reserved for scheduled puts. These keys are predictable. If a
 /// client could use one first, the scheduled put would be skipped as a duplicate.
 pub(crate) const SCHEDULE_KEY_PREFIX: &str = "oncue.schedule/";

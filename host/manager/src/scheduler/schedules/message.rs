@@ -13,7 +13,7 @@ use crate::contract::put::SCHEDULE_KEY_PREFIX;
 use crate::queues::ManagerState;
 
 /// The producer name in the `put-by` header of messages that a schedule puts.
-pub const PUT_BY: &str = crate::contract::put::PUT_BY_SCHEDULE;
+pub const PUT_BY: &str = "oncue.schedule";
 
 /// The message property that holds the scheduled time, in the schedule's time zone.
 pub const TIME_PROPERTY: &str = "oncue-schedule-time";

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_core::channel::{Stop, envelope};
+use oncue_core::channel::Stop;
 use oncue_core::code::Code;
 use oncue_core::message::{DeadLetterReason, Message, MessageId};
 use oncue_core::names::QueueName;
@@ -11,9 +11,7 @@ use oncue_store::{Browse, Browsed, MessageState};
 
 use super::Sender;
 use super::refusals::group_of;
-use crate::contract::death_history::PUT_BY_QUEUE;
 use crate::contract::error::ApiError;
-use crate::contract::put::PUT_BY_SCHEDULE;
 
 /// The number of messages to read at a time when a channel reset searches for messages that may
 /// already have been delivered.
@@ -31,31 +29,13 @@ pub(super) struct Candidate {
     is_available: bool,
 }
 
-/// Returns whether a handler, a schedule or a dead-letter exchange put `message`. After a restore,
-/// such a put can repeat an earlier one, although its id is new.
-fn is_derived(message: &Message) -> bool {
-    let by = message.header.put_by.as_deref().unwrap_or_default();
-    by.starts_with("process/") || by.starts_with(PUT_BY_QUEUE) || by == PUT_BY_SCHEDULE
-}
-
 impl Sender<'_> {
-    /// Returns whether the receiver may already have `message`, for example because the message was
-    /// restored from a backup. `stop` describes why the channel stopped.
-    ///
-    /// This check does not cover the channel's unconfirmed batch, so do not pass a message from
-    /// that batch.
-    pub(super) fn is_doubtful(&self, message: &Message, stop: &Stop) -> bool {
-        let is_stray = || envelope::open(&mut message.header.clone()).is_some_and(|it| it.is_stray);
-        message.header.id.sequence < stop.doubtful_below
-            || (self.doubts_strays(stop) && (is_stray() || is_derived(message)))
-    }
-
-    /// Returns whether every message forwarded from a moved queue must be treated as a possible
-    /// duplicate. This is the case if the store may have forgotten what it sent, for example after
-    /// a restore or repair.
-    fn doubts_strays(&self, stop: &Stop) -> bool {
-        // Messages left behind by a moved queue are forwarded with new ids. Their ids therefore do
-        // not show whether they predate the restore or repair.
+    /// Returns whether the receiver may already have any of the waiting messages, because the store
+    /// may have forgotten what it sent, for example in a restore. `stop` describes why the channel
+    /// stopped.
+    pub(super) fn doubts_backlog(&self, stop: &Stop) -> bool {
+        // A new id proves nothing, because a handler, a consumer or an operator may have repeated
+        // earlier work on a restored message.
         stop.doubtful_below.0 > 0 || self.channel.awaits_reset()
     }
 
@@ -72,7 +52,8 @@ impl Sender<'_> {
     ) -> Result<Vec<Candidate>, ApiError> {
         // An unavailable message cannot just be skipped, because the channel would then send it
         // after the reset.
-        if self.doubts_strays(stop) {
+        let is_doubtful = self.doubts_backlog(stop);
+        if is_doubtful {
             self.check_strays_forwarded()?;
         }
         let batch = BTreeSet::from_iter(held.iter().map(|it| it.header.id));
@@ -86,7 +67,7 @@ impl Sender<'_> {
                 id: header.id,
                 bytes: header.size + header.property_bytes(),
                 group: group_of(&found.message),
-                is_doubtful: self.is_doubtful(&found.message, stop),
+                is_doubtful,
                 is_available: !matches!(
                     found.state,
                     MessageState::InUnit | MessageState::Leased(_) | MessageState::Waiting(..)

@@ -82,14 +82,14 @@ fn a_restored_sender_stops_and_a_reset_sets_aside_what_the_backup_held() {
     let mut again = again.restart();
     assert_stopped(&mut again, "sender-restored", "may arrive twice");
     assert!(!forwards(&again));
-    assert_eq!(again.reset(SetAside), 1);
+    assert_eq!(again.reset(SetAside), 2);
     assert!(forwards(&again));
     again.send_to(&mut berlin);
     assert!(again.rig.alarm("channel-stopped").is_none());
-    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "new"]);
-    assert_eq!(again.redrive(), 1);
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two"]);
+    assert_eq!(again.redrive(), 2);
     again.send_to(&mut berlin);
-    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "new", "two"]);
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "two", "new"]);
 }
 
 #[test]
@@ -104,8 +104,16 @@ fn a_reset_sets_aside_what_a_handler_has_put_since_the_restore() {
     again.rig.got(&task);
     task.put(plain("orders@berlin", "repeated")).unwrap();
     again.rig.end(&task, CallEnd::Ok);
-    again.order("new", &mut berlin);
+    again.send_to(&mut berlin);
     assert_eq!(again.reset(SetAside), 1);
+    let record = again
+        .rig
+        .browse(DEAD)
+        .remove(0)
+        .message
+        .dead_letter
+        .unwrap();
+    assert!(record.detail.contains("repeats earlier work"), "{record:?}");
     let has_loss = |site: &Site| {
         site.store
             .state("oncue/manager", "lost-marks")
@@ -113,7 +121,7 @@ fn a_reset_sets_aside_what_a_handler_has_put_since_the_restore() {
             .is_some()
     };
     assert!(!has_loss(&berlin));
-    again.send_to(&mut berlin);
+    again.order("new", &mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "new"]);
     assert!(has_loss(&berlin));
 }
