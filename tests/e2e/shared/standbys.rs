@@ -12,7 +12,7 @@ use super::hosts::{is_owner, join, owner};
 use super::plugins;
 use super::stepped::{Machine, catch_up, commit, units};
 use crate::auth::run;
-use crate::host::{Dirs, Host, oncue};
+use crate::host::{Dirs, Host};
 use crate::plugins::{MANIFEST, serves, version};
 use crate::wait::until;
 
@@ -148,42 +148,30 @@ fn a_host_ends_when_an_asynchronous_standby_is_promoted_and_goes_on_with_accept_
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
-fn an_accepted_loss_renews_the_origin_once_and_only_if_handlers_may_use_a_database() {
-    for has_grant in [false, true] {
-        let primary = Database::start();
-        let (standby, home) = (primary.standby(), Dirs::new());
-        let origin = |host: &Host| {
-            let id: MessageId = host.put("orders", b"order").parse().unwrap();
-            id.origin
-        };
-        let host = join(&home, &primary.url(), "a", &[]);
-        owner([&host]);
-        host.define_plain("orders");
-        if has_grant {
-            let define = [
-                "process",
-                "define",
-                "book",
-                "component=book",
-                "grants.database=ledger",
-            ];
-            let (code, _, err) = oncue(&host, &define);
-            assert_eq!(code, 0, "{err}");
-        }
-        leave_behind(&primary, &standby);
-        let before = origin(&host);
-        assert_eq!(host.stop(), 0);
-        fail_over(&primary, &standby);
+fn an_accepted_loss_renews_the_origin_once() {
+    let primary = Database::start();
+    let (standby, home) = (primary.standby(), Dirs::new());
+    let origin = |host: &Host| {
+        let id: MessageId = host.put("orders", b"order").parse().unwrap();
+        id.origin
+    };
+    let host = join(&home, &primary.url(), "a", &[]);
+    owner([&host]);
+    host.define_plain("orders");
+    leave_behind(&primary, &standby);
+    let before = origin(&host);
+    assert_eq!(host.stop(), 0);
+    fail_over(&primary, &standby);
 
-        let [first, second] = [home, Dirs::new()].map(|home| {
-            let host = join(&home, &standby.url(), "a", &["--accept-loss"]);
-            owner([&host]);
-            let after = origin(&host);
-            assert_eq!(host.stop(), 0);
-            after
-        });
-        assert_eq!((first != before, second), (has_grant, first));
-    }
+    let [first, second] = [home, Dirs::new()].map(|home| {
+        let host = join(&home, &standby.url(), "a", &["--accept-loss"]);
+        owner([&host]);
+        let after = origin(&host);
+        assert_eq!(host.stop(), 0);
+        after
+    });
+    assert_ne!(first, before);
+    assert_eq!(second, first);
 }
 
 #[test]

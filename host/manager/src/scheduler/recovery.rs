@@ -110,7 +110,7 @@ impl Manager {
             let queue = self.shared.queue_state(&it.queue);
             it.name.as_str() != self.shared.name && queue.is_some_and(|it| it.depth() > 0)
         });
-        // The store may have kept its id, and any other id makes the channel stop.
+        // The store's earlier id is unknown, and any other id makes the channel stop.
         let marks = channels.iter().map(|it| it.mark_restored(!it.origin()));
         marks.flatten().collect()
     }

@@ -3,12 +3,12 @@
 
 use std::sync::atomic::Ordering;
 
-use oncue_core::unit_of_work::{DATABASE_ROW, RecordKind, Unit};
+use oncue_core::unit_of_work::{RecordKind, Unit};
 
 use super::copy::{CopyState, LocalCopy};
 use super::salvaged_copy::flush_before_closing;
 use super::term_history::TermHistory;
-use crate::backup::{GRANTED_DATABASE_ROW, LOSS_ACCEPTED_ROW, UNCHECKED_REPAIR_ROW};
+use crate::backup::{LOSS_ACCEPTED_ROW, UNCHECKED_REPAIR_ROW};
 use crate::cluster::{Reason, Role, SharedLog};
 use crate::disk::is_shortage;
 use crate::embedded::batch::Progress;
@@ -120,9 +120,9 @@ fn open(
     let terms = TermHistory::next_row(&engine, log.member.nonce())?;
     let mut rows = Vec::new();
     let accepts_loss = log.member.host_state.lock().accepts_loss;
-    if accepts_loss && has_handler_databases(&recovered) {
-        // The surviving messages may have been handled in the lost commits. A new origin makes the
-        // queue manager treat them as restored.
+    if accepts_loss && engine.end().number > 0 {
+        // The surviving messages may have been handled or sent in the lost commits. A new origin
+        // makes the queue manager treat them as restored.
         recovered.origin = options.random.fork().u32(1..);
         let row = encode(Space::Meta, ORIGIN_KEY, &recovered.origin);
         rows.push(((Space::Meta, ORIGIN_KEY.into()), Some(row)));
@@ -147,15 +147,6 @@ fn open(
         progress,
         recovered,
         first_fresh: u64::from(opening) << SEQUENCE_BITS,
-    })
-}
-
-/// Returns whether handlers may have used an external database. That is assumed if a database is
-/// configured, or if any handler was ever granted database access.
-fn has_handler_databases(recovered: &Recovered) -> bool {
-    recovered.records.iter().any(|(kind, name, _)| {
-        *kind == RecordKind::Host
-            && (name.starts_with(DATABASE_ROW) || name == GRANTED_DATABASE_ROW)
     })
 }
 
