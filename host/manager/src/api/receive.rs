@@ -11,7 +11,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::ManagerName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};
-use oncue_store::{CommitError, StoreError};
+use oncue_store::CommitError;
 use serde::{Deserialize, Serialize};
 
 use super::arrivals::Arrivals;
@@ -22,7 +22,7 @@ use crate::contract::error::ApiError;
 use crate::contract::link::encode;
 use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{read_row, write_row};
-use crate::queues::{ManagerState, lost_marks, own_name};
+use crate::queues::{lost_marks, own_name};
 use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 
 /// The key-value namespace that tracks the messages received from each remote queue manager. The
@@ -90,14 +90,9 @@ impl Received {
 
     /// Returns the write that records a restore or repair of the sender, if `batch` is its first
     /// since then.
-    fn senders_loss(
-        &self,
-        shared: &ManagerState,
-        batch: &Batch,
-    ) -> Result<Option<StateWrite>, StoreError> {
+    fn senders_loss(&self, batch: &Batch, now: Timestamp) -> Option<StateWrite> {
         let is_renewed = self.last.number > 0 && self.last.origin != batch.position.origin;
-        let record = || lost_marks::record_senders_loss(&*shared.store, shared.now());
-        is_renewed.then(record).transpose()
+        is_renewed.then(|| lost_marks::record_loss(now))
     }
 }
 
@@ -219,7 +214,7 @@ impl Channels<'_> {
             unit.puts = std::mem::take(&mut arrivals.puts);
             shared.add_amqp_mark(&mut unit);
             row.identity = row.identity.or_else(|| rights.identity.clone());
-            unit.writes.extend(row.senders_loss(shared, batch)?);
+            unit.writes.extend(row.senders_loss(batch, shared.now()));
             (row.last, row.at) = (batch.position, shared.now());
             row.messages += unit.puts.len() as u64;
             row.last_dead_letters = arrivals.dead_letters.len() as u64;

@@ -320,7 +320,7 @@ impl ManagerState {
     pub(crate) fn replacement(&self, message: &Message, queue: QueueName) -> Result<Put, ApiError> {
         let mut header = message.header.clone();
         envelope::keep_correlation(&mut header);
-        lost_marks::carry_over(&*self.store, &mut header)?;
+        lost_marks::carry_over(&*self.store, &mut header);
         header.id = self.store.next_id();
         Ok(Put {
             queue,

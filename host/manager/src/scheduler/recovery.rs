@@ -88,18 +88,13 @@ impl Manager {
             let mut staged = self.stage_unconfirmed_homes();
             staged.unit.records.extend(self.schedules.distrust_all());
             staged.unit.writes.extend(self.mark_unused_channels());
-            staged.unit.writes.push(self.record_lost_marks());
+            let loss = lost_marks::record_loss(self.shared.now());
+            staged.unit.writes.push(loss);
             let done = delete_row(RecordKind::Host, LOSS_ACCEPTED_ROW.to_owned());
             staged.unit.records.push(done);
             self.carry_out_now(staged).await?;
         }
         self.prepare(recovered, stale_bindings, starts_paused).await
-    }
-
-    /// Returns the write which records that handlers may repeat requests from before a loss. Even
-    /// an empty store needs it, because producers can retry puts whose keys were lost.
-    fn record_lost_marks(&self) -> StateWrite {
-        lost_marks::record_loss(&*self.shared.store, self.shared.now())
     }
 
     /// Makes each channel wait for a reset if it has messages but no record of a first contact.
@@ -132,7 +127,8 @@ impl Manager {
         staged.unit.writes.extend(marks);
         let base = revision_base::renewal(self.shared.wall());
         staged.unit.writes.push(base);
-        staged.unit.writes.push(self.record_lost_marks());
+        let loss = lost_marks::record_loss(self.shared.now());
+        staged.unit.writes.push(loss);
         let done = delete_row(RecordKind::Host, RESTORED_ROW.to_owned());
         staged.unit.records.push(done);
         staged

@@ -2,11 +2,9 @@
 
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_manager::contract::port::PutOptions;
-use oncue_store::Store as _;
 
 use crate::requests::{asks, serve, slots, two};
 use crate::rig::Rig;
-use crate::values::name;
 
 #[test]
 fn a_deferral_after_a_request_raises_an_alarm() {
@@ -69,30 +67,9 @@ fn an_expiry_raises_an_alarm_only_after_a_request() {
 
 #[test]
 fn a_first_request_is_in_doubt_if_its_message_predates_a_repair() {
-    use oncue_core::unit_of_work::{Put, Unit};
-
     for is_old in [true, false] {
         let mut rig = two(slots(2));
-        rig.define("model", &[]);
-        rig.put("model", "one");
-        let mut header = rig.browse("model").remove(0).message.header;
-        header.id = rig.memory.next_id();
-        header.id.origin ^= u32::from(is_old);
-        let put = Put {
-            queue: name("ask"),
-            header,
-            body: "one".into(),
-            due: None,
-            dead_letter: None,
-            key: None,
-            max_depth: None,
-        };
-        let unit = Unit {
-            puts: vec![put],
-            ..Unit::default()
-        };
-        rig.memory.commit(unit).wait().unwrap();
-        rig.settle();
+        rig.put_restored("ask", "one", is_old);
         let asker = rig.task_of("ask");
         rig.got(&asker);
         assert!(rig.poll(&mut asks(&asker, 1_000)).is_none());

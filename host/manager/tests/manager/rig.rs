@@ -12,6 +12,7 @@ use std::time::Duration;
 use oncue_core::definition::Style;
 use oncue_core::outcome::CallEnd;
 use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{Put, Unit};
 use oncue_manager::api::{Browsed, TaskFilter};
 use oncue_manager::contract::plugin::{PluginState, PluginUpdate};
 use oncue_manager::contract::port::{GetOptions, Got, PutOptions, PutRequest};
@@ -321,6 +322,30 @@ impl Rig {
 
     pub(crate) fn put(&mut self, queue: &str, body: &str) -> String {
         self.put_with(queue, body, PutOptions::default())
+    }
+
+    /// Puts a message whose id has the origin of another store if `is_old`, as after a restore.
+    pub(crate) fn put_restored(&mut self, queue: &str, body: &str, is_old: bool) {
+        self.define("model", &[]);
+        self.put("model", body);
+        let mut header = self.browse("model").remove(0).message.header;
+        header.id = self.memory.next_id();
+        header.id.origin ^= u32::from(is_old);
+        let put = Put {
+            queue: name(queue),
+            header,
+            body: body.to_owned().into(),
+            due: None,
+            dead_letter: None,
+            key: None,
+            max_depth: None,
+        };
+        let unit = Unit {
+            puts: vec![put],
+            ..Unit::default()
+        };
+        self.memory.commit(unit).wait().unwrap();
+        self.settle();
     }
 
     pub(crate) fn put_with(&mut self, queue: &str, body: &str, options: PutOptions) -> String {

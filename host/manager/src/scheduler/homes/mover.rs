@@ -240,7 +240,7 @@ impl Mover {
         if self.shared.must_report_expiry(&self.queue, &message.header) {
             mark_redriven(&mut message.header);
         }
-        lost_marks::carry_over(&**store, &mut message.header)?;
+        lost_marks::carry_over(&**store, &mut message.header);
         envelope::keep_correlation(&mut message.header);
         self.shared.qualify_reply_address(&mut message.header);
         let envelope = Envelope {

@@ -50,7 +50,7 @@ impl Sender<'_> {
             // Of the messages on a transmission queue, only a dead letter can have been handled.
             let record = carried_record(message);
             if record.is_some() {
-                lost_marks::carry_over(&*self.shared.store, &mut header)?;
+                lost_marks::carry_over(&*self.shared.store, &mut header);
             }
             envelope::keep_correlation(&mut header);
             self.shared.qualify_reply_address(&mut header);

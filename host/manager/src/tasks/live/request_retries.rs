@@ -104,9 +104,9 @@ impl LiveSession {
     pub(super) fn check_first_request(&self, input: MessageId) -> Result<(), StoreError> {
         // The attempt counts prove nothing, because a redrive resets them and a clean stop adds
         // none.
-        let is_flagged = (self.unit.lock().taken_input())
-            .is_some_and(|it| lost_marks::is_flagged(&it.delivered.message.header));
         let (store, queue) = (&*self.shared.store, &self.spec.queue);
+        let is_old = (self.unit.lock().taken_input())
+            .is_some_and(|it| lost_marks::predates_loss(store, &it.delivered.message.header));
         if lost_marks::is_first_after_loss(store, queue, self.shared.now())? {
             tracing::warn!(
                 %queue,
@@ -118,7 +118,7 @@ impl LiveSession {
             let doubtful = &self.shared.failing.doubtful_requests;
             doubtful.note(queue, self.shared.now());
         }
-        if is_flagged || lost_marks::predates_loss(store, input)? {
+        if is_old {
             let problem = "a restore or a repair may have lost the record of an earlier request";
             self.report_doubt(input, problem);
         }

@@ -166,24 +166,12 @@ fn a_dead_letter_that_has_sent_a_request_does_not_go_to_a_remote_backout_queue()
 }
 
 #[test]
-fn a_first_request_is_in_doubt_after_an_accepted_loss_even_if_the_queue_has_moved() {
-    for (site, is_old) in [(A, true), (A, false), (B, true), (B, false)] {
-        let mut net = Net::new();
-        if is_old {
-            net.at[A].put("q", "m");
-        }
-        restart_a_with(&mut net, LOSS_ACCEPTED_ROW);
-        net.run(12);
-        // By then, only the age of the message can raise the alarm.
-        (0..3).for_each(|site| net.at[site].advance(8 * 24 * 3_600_000));
-        if !is_old {
-            net.at[A].put("q", "m");
-        }
-        if site == B {
-            net.order(A, to(B)).unwrap();
-            net.finish();
-        }
-        net.crash(site);
+fn a_first_request_for_a_restored_message_is_in_doubt_after_a_move() {
+    for is_old in [true, false] {
+        let (mut net, site) = (Net::new(), B);
+        net.at[A].put_restored("q", "m", is_old);
+        net.order(A, to(B)).unwrap();
+        net.finish();
         net.at[site].define("service", &[]);
         net.at[site].trigger_plugin("p", &[("grants.put", "service")], &[("q", &[])]);
         net.until(|net| net.at[site].waiting() > 0);
@@ -193,12 +181,12 @@ fn a_first_request_is_in_doubt_after_an_accepted_loss_even_if_the_queue_has_move
         assert!(net.at[site].poll(&mut asking).is_none());
         net.run(3);
         let alarm = net.at[site].alarm("request-in-doubt");
-        assert_eq!(alarm.is_some(), is_old, "at {site}");
+        assert_eq!(alarm.is_some(), is_old);
     }
 }
 
 #[test]
-fn a_dead_letter_from_before_an_accepted_loss_is_flagged_at_another_manager() {
+fn a_restored_dead_letter_is_flagged_at_another_manager() {
     for (queue, is_old) in [
         ("failed", true),
         ("failed", false),
@@ -207,11 +195,7 @@ fn a_dead_letter_from_before_an_accepted_loss_is_flagged_at_another_manager() {
     ] {
         let mut net = Net::new();
         net.define("failed", &[("home", "b")]);
-        net.at[A].put("q", "m");
-        if is_old {
-            restart_a_with(&mut net, LOSS_ACCEPTED_ROW);
-            net.run(12);
-        }
+        net.at[A].put_restored("q", "m", is_old);
         let attributes = [("backout-threshold", "1"), ("backout-queue", "failed")];
         let attributes = &attributes[..1 + usize::from(queue != "q")];
         for site in [A, B] {
