@@ -7,17 +7,21 @@ use crate::trigger::rule::unsigned;
 pub(super) fn parked(seen: &AlarmInput<'_>) -> Option<String> {
     let parked = unsigned(seen.facts.counts.parked);
     (parked > 0).then(|| {
+        let (subject, object) = match parked {
+            1 => ("1 message is".to_owned(), "it"),
+            _ => (format!("{parked} messages are"), "them"),
+        };
+        let cause = match seen.queue.is_dead_letter() {
+            true => format!(
+                "no backout queue can take {object}, or a move could make a later redrive late, \
+                 early or out of order"
+            ),
+            false => format!("neither a backout queue nor the dead-letter queue can take {object}"),
+        };
         format!(
-            "queue \"{}\": {} parked, because neither a backout queue nor the dead-letter queue \
-             can take {}. A parked message has failed, and stays on its queue without being \
-             delivered",
-            seen.queue,
-            if parked == 1 {
-                "1 message is".to_owned()
-            } else {
-                format!("{parked} messages are")
-            },
-            if parked == 1 { "it" } else { "them" },
+            "queue \"{queue}\": {subject} parked, because {cause}. A parked message has failed, \
+             and stays on its queue without being delivered",
+            queue = seen.queue
         )
     })
 }
