@@ -169,6 +169,30 @@ impl Sender<'_> {
         Ok(blocker.is_some() || OriginalPut::of(&message.header).has_new_id())
     }
 
+    /// Returns the end of the sentence that explains why a reset has set `message` aside.
+    fn advice_for(
+        &self,
+        message: &Message,
+        stop: &Stop,
+        is_unconfirmed_batch: bool,
+    ) -> &'static str {
+        // Until the two ends have compared their records, the store may be an older copy.
+        let is_old = message.header.id.sequence < self.channel.first_id.sequence;
+        let is_unverified = stop.seen.is_none() && is_old;
+        let predates_stop = message.header.id.sequence < stop.doubtful_below;
+        if is_unconfirmed_batch || is_unverified || predates_stop {
+            "may already have been delivered. The receiver's copy may have another id. Check \
+                 whether the receiver has the message before you redrive it"
+        } else if self.doubts_backlog(stop) {
+            "was put after this queue manager went back to an earlier state. It may already \
+                 have been delivered under another id if it repeats earlier work, such as the \
+                 handling of a restored message. Redrive it if it is new"
+        } else {
+            "was never sent. It was dead-lettered because an earlier message in its group was. \
+                 To keep the group in order, do not redrive it before the earlier messages"
+        }
+    }
+
     async fn set_aside(
         &self,
         messages: &[Message],
@@ -182,21 +206,7 @@ impl Sender<'_> {
         };
         for message in messages {
             let mut put = self.shared.replacement(message, QueueName::dead_letter())?;
-            // Until the two ends have compared their records, the store may be an older copy.
-            let is_old = message.header.id.sequence < channel.first_id.sequence;
-            let is_unverified = stop.seen.is_none() && is_old;
-            let predates_stop = message.header.id.sequence < stop.doubtful_below;
-            let advice = if is_unconfirmed_batch || is_unverified || predates_stop {
-                "may already have been delivered. The receiver's copy may have another id. Check \
-                 whether the receiver has the message before you redrive it"
-            } else if self.doubts_backlog(stop) {
-                "was put after this queue manager went back to an earlier state. It may already \
-                 have been delivered under another id if it repeats earlier work, such as the \
-                 handling of a restored message. Redrive it if it is new"
-            } else {
-                "was never sent. It was dead-lettered because an earlier message in its group was. \
-                 To keep the group in order, do not redrive it before the earlier messages"
-            };
+            let advice = self.advice_for(message, stop, is_unconfirmed_batch);
             let detail = format!(
                 "channel \"{channel}\" was reset after it stopped (cause: {cause}), and message \
                  {id} {advice}",
