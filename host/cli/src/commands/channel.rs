@@ -325,7 +325,7 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     }
     if matches!(
         view.cause.as_deref(),
-        Some("sender-restored" | "sender-behind")
+        Some("sender-restored" | "sender-behind" | "other-sender")
     ) {
         stakes.push(REPEATED_OUTPUT.to_owned());
     }
