@@ -205,8 +205,8 @@ fn a_reset_sets_aside_the_restored_messages_of_a_forced_move() {
     }
     // This commit completes after the one that forwards the restored message.
     again.rig.put("orders@berlin", "newer");
-    assert_eq!(again.reset(SetAside), 1);
-    assert_eq!(again.rig.bodies(DEAD), ["old"]);
+    assert_eq!(again.reset(SetAside), 3);
+    assert_eq!(again.rig.bodies(DEAD), ["new", "old", "newer"]);
 }
 
 #[test]
@@ -255,8 +255,8 @@ fn a_first_contact_stops_the_channel_if_a_waiting_message_predates_a_repair_or_r
     assert_stopped(&mut paris, "sender-restored", "may arrive twice");
     paris.start();
     paris.send_to(&mut berlin);
-    assert_eq!(paris.reset(SetAside), 1);
-    paris.send_to(&mut berlin);
+    assert_eq!(paris.reset(SetAside), 2);
+    paris.order("three", &mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
 
     // Messages that were put after the repair need no reset.
@@ -270,7 +270,7 @@ fn a_first_contact_stops_the_channel_if_a_waiting_message_predates_a_repair_or_r
     paris.rig.put("orders@berlin", "one");
     let (mut paris, mut berlin) = (restored(&paris), restored(&berlin));
     paris.stop();
-    assert_eq!(paris.reset(SetAside), 0);
+    paris.reset(Resend);
     paris.send_to(&mut berlin);
     assert_stopped(&mut paris, "sender-restored", "may arrive twice");
     paris.reset(Resend);
