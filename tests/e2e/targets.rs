@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use crate::host::{Dirs, oncue};
+use crate::operate::with_input;
 use crate::wait::until;
 use crate::work::sample;
 
@@ -66,7 +67,15 @@ fn a_queue_that_leaves_a_shared_target_warns_of_the_limits_that_it_takes_along()
     ] {
         host.define("payments", json!({ "target": target }));
         let (code, _, talk) = oncue(&host, &Vec::from_iter(line.split(' ')));
-        let warning = "set (rate, breaker). This affects these queues: refunds";
+        let warning = "(rate, breaker). This affects these queues: refunds";
         assert_eq!((code, talk.contains(warning)), (0, is_warned), "{talk}");
     }
+    host.define("payments", json!({ "target": limits }));
+    let file = "[queue.payments]\ntarget.name = \"bank\"\n";
+    let (code, _, talk) = with_input(&host, &["apply", "-f", "-"], file);
+    assert_eq!(
+        (code, talk.contains("(rate, breaker)")),
+        (0, true),
+        "{talk}"
+    );
 }

@@ -103,47 +103,49 @@ pub(super) fn warn_of_dead_letter_sources(
     warn(context, found, &problem, fix);
 }
 
-/// Returns the target that `queue` shares with other queues, or `None` if the query fails.
-pub(super) fn shared_target(context: &Context, queue: &str) -> Option<TargetView> {
-    let is_shared = |it: &TargetView| it.queues.len() > 1 && it.queues.iter().any(|it| it == queue);
-    targets(context).find(is_shared)
+/// Returns the targets, or none if the query fails.
+pub(super) fn targets(context: &Context) -> Vec<TargetView> {
+    let request = Request::get(&["targets"]);
+    let view = context.client.read::<TargetsView>(request);
+    view.map(|it| it.targets).unwrap_or_default()
 }
 
-fn targets(context: &Context) -> impl Iterator<Item = TargetView> {
-    let view = context
-        .client
-        .read::<TargetsView>(Request::get(&["targets"]));
-    view.into_iter().flat_map(|it| it.targets)
-}
-
-/// Warns if `queue` has left the target `before`, and the remaining queues have lost a limit.
-pub(super) fn warn_of_lost_limits(context: &Context, queue: &str, before: Option<TargetView>) {
-    let Some(before) = before else { return };
-    let has_left =
-        |it: &TargetView| it.name == before.name && !it.queues.iter().any(|it| it == queue);
-    let Some(after) = targets(context).find(has_left) else {
+/// Warns of each shared target in `before` that has since lost a limit, either because no queue
+/// sets that limit any more or because the queue with the strictest value has left.
+pub(super) fn warn_of_lost_limits(context: &Context, mut before: Vec<TargetView>) {
+    before.retain(|it| it.queues.len() > 1);
+    if before.is_empty() {
         return;
-    };
-    let changes = [
-        ("max-tasks", after.max_tasks != before.max_tasks),
-        ("rate", after.rate != before.rate),
-        ("breaker", after.circuit == "off" && before.circuit != "off"),
-    ];
-    let lost = Vec::from_iter(changes.iter().filter(|it| it.1).map(|it| it.0));
-    if !lost.is_empty() {
-        let problem = format!(
-            "target \"{name}\" no longer has the limits that queue \"{queue}\" set ({lost}). This \
-             affects these queues",
-            name = after.name,
-            lost = lost.join(", ")
-        );
-        let fix = "to keep the limits, set them on one of those queues";
-        warn(
-            context,
-            Ok(after.queues.into_iter().collect()),
-            &problem,
-            fix,
-        );
+    }
+    for after in targets(context) {
+        let Some(before) = before.iter().find(|it| it.name == after.name) else {
+            continue;
+        };
+        let has_shrunk = after.queues.len() < before.queues.len();
+        let loses_tasks =
+            after.max_tasks != before.max_tasks && (has_shrunk || after.max_tasks.is_none());
+        let loses_rate = after.rate != before.rate && (has_shrunk || after.rate.is_none());
+        let changes = [
+            ("max-tasks", loses_tasks),
+            ("rate", loses_rate),
+            ("breaker", after.circuit == "off" && before.circuit != "off"),
+        ];
+        let lost = Vec::from_iter(changes.iter().filter(|it| it.1).map(|it| it.0));
+        if !lost.is_empty() {
+            let problem = format!(
+                "target \"{name}\" no longer has its earlier limits ({lost}). This affects these \
+                 queues",
+                name = after.name,
+                lost = lost.join(", ")
+            );
+            let fix = "to keep the limits, set them on one of those queues";
+            warn(
+                context,
+                Ok(BTreeSet::from_iter(after.queues)),
+                &problem,
+                fix,
+            );
+        }
     }
 }
 

@@ -286,7 +286,7 @@ fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
     let (path, whom) = (["queues", name], format!("queue \"{name}\""));
     let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, None)?;
-    let target = (patch.body.get("target")).and_then(|_| dangling::shared_target(context, name));
+    let targets = (patch.body.get("target")).map_or_else(Vec::new, |_| dangling::targets(context));
     let answer = context.client.send(Request::put(&path, &patch.body))?;
     let what = if answer.status == 201 {
         "is defined"
@@ -296,7 +296,7 @@ fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
     let view = answer.json()?;
     let queue: QueueView = decode(&view)?;
     patch.warn(context, &queue.warnings);
-    dangling::warn_of_lost_limits(context, name, target);
+    dangling::warn_of_lost_limits(context, targets);
     dangling::warn_of_missing_backout_queue(context, &patch.body);
     let note = if queue.declaration.is_some() {
         ". An AMQP client declared this queue, so the rules of that declaration (such as a TTL or \
@@ -312,10 +312,10 @@ fn alter(context: &Context, args: &AlterQueueArgs) -> Result<(), Failure> {
     let (path, whom) = (["queues", name], format!("queue \"{name}\""));
     let resets = Some(args.reset.as_slice());
     let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, resets)?;
-    let target = (patch.body.get("target")).and_then(|_| dangling::shared_target(context, name));
+    let targets = (patch.body.get("target")).map_or_else(Vec::new, |_| dangling::targets(context));
     let answer = context.client.ask(Request::patch(&path, &patch.body))?;
     patch.warn(context, &decode::<QueueView>(&answer)?.warnings);
-    dangling::warn_of_lost_limits(context, name, target);
+    dangling::warn_of_lost_limits(context, targets);
     dangling::warn_of_missing_backout_queue(context, &patch.body);
     done(context, &answer, &format!("{whom} {}", patch.outcome()))
 }
@@ -329,7 +329,7 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
     let scope = local_deletion_note(context, name).unwrap_or_default();
     // The bindings are deleted with the queue.
     let exchanges = dangling::exchanges_of(context, name);
-    let target = dangling::shared_target(context, name);
+    let targets = dangling::targets(context);
     let request = Request::delete(&["queues", name]).query("force", args.force.then_some(true));
     let answer = bulk::ask(context, request, "deleting", name).map_err(|failure| {
         if args.force || failure.code != Some(Code::QueueNotEmpty) {
@@ -349,7 +349,7 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
         &answer,
         &format!("queue \"{name}\" is deleted{scope}"),
     )?;
-    dangling::warn_of_lost_limits(context, name, target);
+    dangling::warn_of_lost_limits(context, targets);
     dangling::warn_of_backouts(context, name);
     dangling::warn_of_dead_letter_sources(context, name, &exchanges);
     dangling::warn_of_removed_bindings(context, exchanges);

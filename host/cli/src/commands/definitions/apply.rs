@@ -37,6 +37,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     } else {
         Request::post(&["definitions"])
     };
+    let targets = dangling::targets(context);
     let answer = context.client.ask(request.json(&body));
     let answer = answer.map_err(|failure| with_outcome(failure, args.dry_run))?;
     let screen = &context.screen;
@@ -56,6 +57,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         topology::warn_of_defined_queues(context, &file.topology);
         if !args.dry_run && !changed.is_empty() {
             warn_of_queues(context, &changed);
+            dangling::warn_of_lost_limits(context, targets);
         }
     };
     if screen.is_json() {
