@@ -11,7 +11,11 @@ const IMPORT: &str = "from oncue_entry.snapshot import Snapshot\n\
     snapshot.add('OnMessage')";
 
 /// Libraries that the projects can import.
-const LIBRARIES: [(&str, &str); 14] = [
+const LIBRARIES: [(&str, &str); 17] = [
+    ("fees", "import os\nFOUND = os.path.exists('out/fees')"),
+    ("clock", "import time\nLOADED = time.time()"),
+    // This one stands in for a tested library.
+    ("six", "import os\nNAME = os.getenv('REGION')"),
     (
         "conf",
         "mode = 'dev'\ndef use(name): global mode; mode = name",
@@ -455,6 +459,73 @@ fn a_module_that_only_an_instance_imports_is_compiled_but_not_run() {
     );
     let script = format!("from oncue_entry.imports import own\nown = set(own)\n{script}");
     assert_eq!(import_then(lines, &script), Ok(()));
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_function_can_prepare_for_its_import_of_a_library() {
+    require(&["python3"]);
+    for body in [
+        "os.environ['REGION'] = 'eu'\n import region\n return region.NAME",
+        "os.environ['REGION'] = 'eu'\n import six\n return six.NAME",
+        "import conf\n conf.use('eu')\n from engine import MODE\n return MODE",
+    ] {
+        let script = format!("{START}\nassert app.late() == 'eu'");
+        let lines = format!("def late():\n {body}");
+        assert_eq!(import_then(&lines, &script), Ok(()), "{lines}");
+    }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn writing_a_file_or_reaching_shared_state_defers_later_imports() {
+    require(&["python3"]);
+    for change in [
+        "Path('out/fees').write_text('3')",
+        "path.touch()",
+        "path.replace('out/fees')",
+        "open('out/fees', 'w').close()",
+        "logging.getLogger().manager.setLoggerClass(logging.getLogger().__class__)",
+        "logging.getLogger().manager.loggerDict.clear()",
+        "os.path.sys.path.append('out')",
+    ] {
+        let lines = format!(
+            "import logging\nfrom pathlib import Path\npath = Path('out/' + stage)\n\
+            if stage == 'other': {change}\nimport fees"
+        );
+        holds_in_an_instance(&lines, "'fees' not in preloaded");
+    }
+    let harmless = "name = stage.replace('a', 'b'), os.environ.copy()\nimport fees";
+    holds_in_an_instance(harmless, "'fees' in preloaded");
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn every_way_to_read_the_environment_at_import_is_noticed() {
+    require(&["python3"]);
+    for read in [
+        "copy.deepcopy(os.environ)",
+        "copy.copy(os.environ)",
+        "len(os.environ)",
+        "repr(os.environ)",
+        "dict(os.environ._data)",
+        "vars(os.environ)",
+        "os.environb.get(b'STAGE')",
+        "dict(posix.environ)",
+    ] {
+        let lines = format!("import copy, posix\n{read}");
+        let script = format!("{START}\nassert 'app' not in preloaded");
+        assert_eq!(import_then(&lines, &script), Ok(()), "{read}");
+    }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_package_that_reads_the_clock_at_import_is_deferred_or_reported() {
+    require(&["python3"]);
+    holds_in_an_instance("import clock", "'clock' not in preloaded");
+    let script = format!("{START}\nassert 'clock reads the clock' in open('out/warnings').read()");
+    assert_eq!(import_then("import clock", &script), Ok(()));
 }
 
 #[test]

@@ -19,6 +19,8 @@ WARNINGS = f"{imports.PROJECT}out/warnings"
 
 _register = atexit.register
 _packages: set[str] = set()
+# Further lines for `build.sh` to show.
+notes: set[str] = set()
 is_building = True
 
 
@@ -93,6 +95,7 @@ def end_build() -> None:
     with open(WARNINGS, "w") as file:
         file.writelines(map(_warning, sorted(_packages | buffering)))
         file.writelines(sorted(lookups.warnings))
+        file.writelines(sorted(notes))
         for place in imports.uses_of_maxsize():
             file.write(
                 f"warning: {place}: sys.maxsize is only 2147483647 in a handler; "

@@ -31,18 +31,30 @@ STABLE |= {"typing_extensions"}
 # variables and the configuration of loggers separately.
 HARMLESS = set(
     """abc base64 collections contextlib.contextmanager contextlib.suppress dataclasses datetime
-    decimal.Decimal enum fractions functools hashlib itertools json.dumps json.loads math operator
+    decimal.Decimal enum fractions functools hashlib itertools json.dumps json.loads math
     os.environ os.getenv os.getpid os.path os.urandom pathlib re.compile secrets string time.time
     time.gmtime time.monotonic time.perf_counter time.strftime time.time_ns typing urllib.parse
     typing_extensions uuid zoneinfo.ZoneInfo sys.platform sys.stderr sys.stdout sys.version_info
     logging.basicConfig logging.getLogger logging.Formatter logging.StreamHandler logging.debug
-    logging.info logging.warning logging.error componentize_py_types oncue wit_world""".split()
+    logging.info logging.warning logging.error operator.itemgetter
+    componentize_py_types oncue wit_world""".split()
 )
 # Constants such as `logging.INFO` are harmless in these modules.
 WITH_CONSTANTS = {"decimal", "logging", "re"}
 # These built-in functions can reach a package without naming it.
 REFLECTION = {"__builtins__", "__import__", "delattr", "eval", "exec", "setattr"}
-REFLECTION |= {"globals", "locals", "vars"}
+REFLECTION |= {"getattr", "globals", "locals", "vars"}
+# These attributes of harmless objects change files or shared state. Variables are not tracked, so
+# the names count on any object.
+STATEFUL = set(
+    """chmod copy_into hardlink_to lchmod mkdir move move_into open rename rmdir symlink_to touch
+    unlink write_bytes write_text clear_cache close detach get_type_hints manager reconfigure
+    register""".split()
+)
+# Other special attributes, such as `__globals__`, can reach a package without naming it.
+PLAIN_SPECIAL = {"__doc__", "__file__", "__init__", "__name__", "__qualname__", "__version__"}
+# A harmless module also exposes the modules that it imports, as in `os.path.sys`.
+OTHER_MODULES = sys.stdlib_module_names - {"abc", "copy", "datetime", "time"}
 EVERY_PACKAGE = "*"
 
 Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
@@ -59,7 +71,14 @@ def _is_import(node: ast.AST) -> bool:
 def _is_harmless(path: str) -> bool:
     module, _, name = path.rpartition(".")
     is_constant = module in WITH_CONSTANTS and name.isupper()
-    return is_constant or not HARMLESS.isdisjoint(imports.lineage(path))
+    for owner in HARMLESS.intersection(imports.lineage(path)):
+        rest = path.removeprefix(owner).split(".")
+        return not any(it.startswith("_") or it in OTHER_MODULES for it in rest)
+    return is_constant
+
+
+def _is_stateful(attribute: str) -> bool:
+    return attribute in STATEFUL or (attribute.startswith("__") and attribute not in PLAIN_SPECIAL)
 
 
 def _scope(path: str) -> str:
@@ -153,7 +172,7 @@ class _Effects:
                 yield from self._resolve(owner, inner, (*visited, source))
 
     def _of_name(self, source: _Source, parts: list[str]) -> Iterator[str]:
-        if parts[0] in REFLECTION:
+        if parts[0] in REFLECTION or parts[0] == "open" or any(map(_is_stateful, parts[1:])):
             yield EVERY_PACKAGE
         for target in self._resolve(source, parts):
             if isinstance(target, str):
@@ -188,6 +207,12 @@ class _Effects:
             case ast.Name(ctx=ast.Load()) | ast.Attribute() if parts := _dotted(node):
                 yield from self._of_name(source, parts)
                 return
+            case ast.Attribute(_, name) if _is_stateful(name):
+                yield EVERY_PACKAGE
+            case ast.Call(ast.Attribute(_, "copy" | "replace"), arguments, keywords):
+                # The methods of `Path` take one target, unlike those of strings, dicts and dates.
+                if len(arguments) == 1 or any(it.arg == "target" for it in keywords):
+                    yield EVERY_PACKAGE
             case ast.Call(ast.Name("getattr"), [ast.Name("logging"), ast.Name() | ast.Call(), *_]):
                 # This is the usual way to look up a log level by its name.
                 children = list(node.args[1:])
@@ -291,6 +316,11 @@ class ImportOrder:
         # Deferring a stable package for every variable that it supports would cost too much.
         is_set = bool(self._assigned) if name is None else name in self._assigned
         if is_set or name in imports.own_strings() or _package(reader[0]) not in STABLE:
+            self._defer()
+
+    def note_clock(self) -> None:
+        """Handles a read of the clock."""
+        if self._stack and (reader := self._stack[-1]) and _package(reader[0]) not in STABLE:
             self._defer()
 
     def note_assignment(self, name: str) -> None:

@@ -5,8 +5,9 @@ import ast
 import contextlib
 import dis
 import importlib
+import os
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from inspect import CO_COROUTINE
 from os.path import dirname, normpath
@@ -59,8 +60,10 @@ ENCODINGS = (
 INITIAL_PATH: list[str] = []
 # The project's own modules, by name: how each was found, and its code.
 own: dict[str, tuple[ModuleSpec, CodeType]] = {}
-# The project's modules that ran at build time although only a function imports them.
+# The modules that ran at build time although only a function imports them.
 run_early: set[str] = set()
+# The modules of untested packages that the project's functions import, and the build does not.
+left_to_functions: set[str] = set()
 # The library modules that the build has compiled for an instance to import.
 compiled: dict[str, ModuleSpec] = {}
 # While `preload` imports a library, the modules that it tried to import but that must not run yet.
@@ -219,10 +222,10 @@ def _locate(name: str) -> Iterator[ModuleSpec]:
         path = list(path)
 
 
-def keep_skipped_imports() -> None:
-    """Compiles the modules that only another run of the project's top-level code would import."""
-    names = [module for use, module in ON_FIRST_USE.items() if mentions(use)]
-    unread, seen = [spec for spec, _ in own.values()], set(own)
+def _keep_all(names: list[str], unread: list[ModuleSpec], tested: Collection[str] = ()) -> None:
+    """Compiles the named modules, and all that they and the `unread` modules may import. Modules
+    of the `tested` packages are imported instead."""
+    seen = set(own)
     while unread or names:
         # An instance meets the error again if it makes the import. `KeyError` is raised for a
         # namespace package whose parent is not imported.
@@ -232,10 +235,19 @@ def keep_skipped_imports() -> None:
                 names += _possible_imports(ast.parse(spec.loader.get_data(spec.origin)), spec)
                 continue
             for spec in _locate(names.pop()):
-                if spec.name not in seen and isinstance(spec.loader, SourceFileLoader):
+                if spec.name.partition(".")[0] in tested:
+                    with contextlib.suppress(ImportError):
+                        importlib.import_module(spec.name)
+                elif spec.name not in seen and isinstance(spec.loader, SourceFileLoader):
                     seen.add(spec.name)
                     keep(spec.name, spec.loader.path)
                     unread.append(spec)
+
+
+def keep_skipped_imports() -> None:
+    """Compiles the modules that only another run of the project's top-level code would import."""
+    names = [module for use, module in ON_FIRST_USE.items() if mentions(use)]
+    _keep_all(names, [spec for spec, _ in own.values()])
     # Its adapter must choose the services to copy. This pass of the build is discarded.
     if "botocore.session" in compiled:
         importlib.import_module("botocore.session")
@@ -297,12 +309,34 @@ def may_be_async() -> bool:
     return has_asyncio or any(it.co_flags & CO_COROUTINE for it in functions)
 
 
-def _import_for(function: CodeType, package: str | None) -> None:
+def _leave_to_function(module: str, attributes: Iterable[str]) -> bool:
+    """Leaves an import to the instance if it is of an installed package, and returns whether so."""
+    package = module.partition(".")[0]
+    spec = Finder().find_spec(package, None)
+    if spec is None:
+        return False
+    places = list(spec.submodule_search_locations or [spec.origin or ""])
+    if any(it.startswith(PROJECT) for it in places):
+        return False
+    files = [*places, *(it for place in places for _, _, names in os.walk(place) for it in names)]
+    # An instance cannot load a native extension.
+    if any(it.endswith(".so") for it in files):
+        run_early.update({package} - sys.modules.keys())
+        return False
+    left_to_functions.update([module, *(f"{module}.{it}" for it in attributes)])
+    return True
+
+
+def _import_for(function: CodeType, package: str | None, stable: Collection[str] | None) -> None:
     for name in ON_FIRST_USE.keys() & function.co_names:
         importlib.import_module(ON_FIRST_USE[name])
     steps = [step for step in dis.get_instructions(function) if step.opname != "EXTENDED_ARG"]
     for level, names, step in zip(steps, steps[1:], steps[2:], strict=False):
         if step.opname == "IMPORT_NAME":
+            is_unknown = stable is not None and step.argval.partition(".")[0] not in stable
+            if is_unknown and not level.argval:
+                if _leave_to_function(step.argval, names.argval or ()):
+                    continue
             try:
                 __import__(step.argval, {"__package__": package}, None, names.argval, level.argval)
             except ImportError as error:
@@ -312,8 +346,9 @@ def _import_for(function: CodeType, package: str | None) -> None:
                     raise
 
 
-def import_late_modules() -> None:
-    """Imports what the project's functions and its libraries import on first use."""
+def import_late_modules(stable: Collection[str] | None, tested: Collection[str]) -> None:
+    """Imports what the project's functions and its libraries import on first use. If `stable` is
+    given, other packages are only compiled, because a function may prepare for their import."""
     seen: set[str] = set()
     imported = set(own)
     while unseen := sorted(own.keys() - seen):
@@ -321,8 +356,9 @@ def import_late_modules() -> None:
         for spec, code in (own[name] for name in unseen):
             unsupported.check(spec.name, [code, *_functions(code)])
             for function in _functions(code):
-                _import_for(function, spec.parent)
+                _import_for(function, spec.parent, stable)
     run_early.update(own.keys() - imported)
+    _keep_all(sorted(left_to_functions), [], tested)
     for library, names in ALSO_NEEDED.items():
         for name in names.split() if library in sys.modules else ():
             # Another version of the library may not have the module.

@@ -9,6 +9,7 @@ import contextlib
 import gc
 import importlib
 import os
+import posix
 import random
 import sys
 import weakref
@@ -19,7 +20,7 @@ from types import CodeType, FrameType
 from typing import Any
 
 from . import exits, files, imports, preload, relays, unsupported
-from .import_order import LOAD, ImportOrder
+from .import_order import LOAD, STABLE, TESTED, ImportOrder
 
 # Functions of the interpreter whose answer differs from one instance to the next.
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"}
@@ -46,8 +47,38 @@ LIBRARY_FOLDERS = (*imports.KIT, f"{imports.PROJECT}.venv/", f"{imports.PROJECT}
 # These modules search every folder of `sys.path` for installed packages.
 PACKAGE_SEARCHES = ("importlib.metadata", "importlib_metadata", unsupported.__name__)
 # The unqualified names of all functions that `Snapshot._observe` looks for.
-OBSERVED = {"seed", "_getpid", "__getitem__", "__setitem__", "__iter__"}
+OBSERVED = {"seed", "_getpid", "__getitem__", "__setitem__", "__iter__", "_read_all_variables"}
 OBSERVED |= VARYING | FILE_READS | FILE_LOOKUPS
+
+
+def _read_all_variables() -> None:
+    """Does nothing. The profiler takes a call for a read of the whole environment."""
+
+
+@contextlib.contextmanager
+def _watching_environment() -> Iterator[None]:
+    """Reports every other access to the dictionary behind `os.environ`, as by `len` or a copy."""
+    variables = vars(posix).pop("environ")
+
+    def of_mapping(mapping: object, name: str) -> Any:
+        if name in ("_data", "__dict__", "__getstate__", "__reduce__", "__reduce_ex__"):
+            if sys._getframe(1).f_code not in (*READS_ENVIRONMENT, SETS_VARIABLE):
+                _read_all_variables()
+        return object.__getattribute__(mapping, name)
+
+    def of_module(name: str) -> Any:
+        if name != "environ":
+            raise AttributeError(f"module 'posix' has no attribute {name!r}")
+        _read_all_variables()
+        return variables
+
+    type(os.environ).__getattribute__ = of_mapping
+    posix.__getattr__ = of_module
+    try:
+        yield
+    finally:
+        del type(os.environ).__getattribute__, posix.__getattr__
+        posix.environ = variables
 
 
 def _importing(frame: FrameType | None) -> str:
@@ -152,6 +183,8 @@ class Snapshot:
         self._order = None if self._plan else ImportOrder()
         self._varies = self._plan is not None
         self._is_started = False
+        # Whether the build has moved on to the imports in the project's functions.
+        self._is_late = False
         # Where the project opens a file at import.
         self._opens: str | None = None
         # Installed packages that draw random numbers at import, and those that look out for a fork.
@@ -174,13 +207,15 @@ class Snapshot:
         """Makes the handler of a class in `app.py`, or prepares for an instance to make it."""
         sys.setprofile(self._observe)
         try:
-            with relays.installed(VARYING):
+            with relays.installed(VARYING), _watching_environment():
                 if self._plan:
                     self._handlers[class_name] = None
                     preload.run(self._plan)
                 else:
                     self._make(class_name)
-                    imports.import_late_modules()
+                    self._is_late = True
+                    # The first pass of a project that varies is discarded, so it can run anything.
+                    imports.import_late_modules(None if self._varies else STABLE, TESTED)
             exits.watch_finalizers()
         except Exception as error:
             # build.sh shows the lines that begin with "error:" or "help:".
@@ -201,6 +236,8 @@ class Snapshot:
             self._check()
             if self._varies:
                 imports.keep_skipped_imports()
+            else:
+                self._write_notes()
         # componentize-py itself seeds the generator behind the functions of `random`.
         self._unseeded = [it for it in self._generators if it is not SHARED_GENERATOR]
         # Neither the collector nor the search for unfinished work need look at what exists so far.
@@ -226,6 +263,19 @@ class Snapshot:
                 f"id or key depends on them, write ONCUE_FROZEN_PACKAGES = {frozen} in app.py"
             )
 
+    def _write_notes(self) -> None:
+        accepted = getattr(sys.modules["app"], "ONCUE_FROZEN_PACKAGES", ())
+        for package in self._reading_clock.difference(STABLE, accepted):
+            exits.notes.add(
+                f"note: {package} reads the clock at import, so it keeps the time of the build; "
+                "if that matters, import it only inside the handler\n"
+            )
+        for module in imports.left_to_functions & imports.compiled.keys() - sys.modules.keys():
+            exits.notes.add(
+                f"note: only a function imports {module.partition('.')[0]} or a part of it, so "
+                "each instance repeats that import; to save time, move it to the top of app.py\n"
+            )
+
     def _make(self, class_name: str) -> None:
         app = importlib.import_module("app")
         if not hasattr(app, class_name):
@@ -248,12 +298,16 @@ class Snapshot:
             self._note(frame, self._fork_aware if _may_detect_fork(frame.f_back) else None)
         elif event == "call" and frame.f_code in READS_ENVIRONMENT:
             self._note_variable(frame)
+        elif event == "call" and frame.f_code is _read_all_variables.__code__:
+            self._note_variable(frame)
         elif event == "call" and frame.f_code is SETS_VARIABLE:
             self._note_assignment(frame)
         elif event == "c_call" and self._is_draw(called):
             self._note(frame, self._drawing)
         elif event == "c_call" and _is_clock(called):
             self._note(frame, self._reading_clock)
+            if self._order:
+                self._order.note_clock()
         elif event == "c_return":
             self._note_file(frame, called)
 
@@ -297,7 +351,7 @@ class Snapshot:
         if _importing(frame) in imports.own:
             self._varies = True
             if self._order:
-                self._order.note_assignment(frame.f_locals["key"])
+                self._order.note_assignment(os.fsdecode(frame.f_locals["key"]))
         elif frame.f_locals["self"] is os.environ:
             self._defaults[frame.f_locals["key"]] = frame.f_locals["value"]
 
@@ -305,8 +359,12 @@ class Snapshot:
         packages: set[str] = set()
         self._note(frame, packages)
         name = frame.f_locals.get("key") if frame.f_code.co_name == "__getitem__" else None
+        name = os.fsdecode(name) if isinstance(name, bytes) else name
         if self._order:
             self._order.note_variable(name)
+            # The function may set the variable before its import statement.
+            if self._is_late and name in imports.own_strings():
+                self._varies = True
         for package in packages - {"oncue", "oncue_entry"}:
             if isinstance(name, str):
                 self._variables.setdefault(name, (package, os.environ.get(name)))
