@@ -97,14 +97,12 @@ impl Manager {
         self.prepare(recovered, stale_bindings, starts_paused).await
     }
 
-    /// Makes each channel wait for a reset if it has messages but no record of a first contact.
-    /// Call this after a loss of commits, which may have included that record.
+    /// Makes each channel wait for a reset if it has no record of a first contact. Call this after
+    /// a loss of commits, which may have included that record.
     fn mark_unused_channels(&self) -> Vec<StateWrite> {
+        // An empty transmission queue is no exception, because handlers may repeat their output.
         let mut channels = self.shared.channels.all();
-        channels.retain(|it| {
-            let queue = self.shared.queue_state(&it.queue);
-            it.name.as_str() != self.shared.name && queue.is_some_and(|it| it.depth() > 0)
-        });
+        channels.retain(|it| it.name.as_str() != self.shared.name);
         // The store's earlier id is unknown, and any other id makes the channel stop.
         let marks = channels.iter().map(|it| it.mark_restored(!it.origin()));
         marks.flatten().collect()

@@ -244,7 +244,7 @@ fn a_store_that_has_accepted_a_loss_stops_its_channel_unasked() {
 }
 
 #[test]
-fn a_first_contact_stops_the_channel_if_a_waiting_message_predates_a_repair_or_restore() {
+fn a_first_contact_stops_the_channel_after_a_repair_or_restore() {
     let (mut paris, mut berlin) = pair();
     paris.order("one", &mut berlin);
     paris.rig.put("orders@berlin", "two");
@@ -259,11 +259,12 @@ fn a_first_contact_stops_the_channel_if_a_waiting_message_predates_a_repair_or_r
     paris.order("three", &mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
 
-    // Messages that were put after the repair need no reset.
+    // A message that was put after the repair can repeat earlier work.
     let mut paris = repaired_without(paris, CHANNEL_PROGRESS, "berlin");
     let mut berlin = repaired_without(berlin, INCOMING_CHANNELS, "paris");
     paris.order("four", &mut berlin);
-    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three", "four"]);
+    assert_stopped(&mut paris, "sender-restored", "may arrive twice");
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
 
     // Both backups predate the first contact, and the first reset precedes the comparison.
     let (mut paris, berlin) = pair();
