@@ -64,13 +64,16 @@ pub(crate) fn set_request(properties: &mut Vec<(String, String)>, request: Optio
 ///
 /// Correlation ids can be reused, so each request also carries a unique tag that its reply echoes
 /// (see [`REQUEST`]). Pass that tag as `tag`, or [`UNTAGGED`] if the request came from an older
-/// release without tags.
-pub(crate) fn answers(reply: &Header, request: MessageId, tag: &str) -> bool {
+/// release without tags. `origin` is the current origin of the local store's ids.
+pub(crate) fn answers(reply: &Header, request: MessageId, tag: &str, origin: u32) -> bool {
     match request_of(reply) {
         Some(named) => named == tag,
-        // Unlike put times, a store's ids keep their order across restarts and clock changes. The
-        // ids of different stores have no order.
-        None => reply.id.origin != request.origin || reply.id.sequence > request.sequence,
+        // Unlike put times, a store's ids keep their order across restarts, restores and clock
+        // changes. The request's id may come from another store, with which there is no order.
+        None => {
+            reply.id.sequence > request.sequence
+                || (reply.id.origin == origin && request.origin != origin)
+        }
     }
 }
 

@@ -154,6 +154,15 @@ fn two_requests_with_one_correlation_id_do_not_take_each_others_reply() {
 }
 
 #[test]
+fn a_reply_from_before_a_restore_does_not_answer_a_new_request() {
+    let mut rig = with_handlers();
+    rig.put_restored(REPLIES, "approved", correlated("order-21"), true);
+    let mut asker = Asker::new(&mut rig, "ask", "quotes", correlated("order-21"));
+    rig.put_with(REPLIES, "declined", correlated("order-21"));
+    assert_eq!(asker.reply(&mut rig), "declined");
+}
+
+#[test]
 fn a_reply_that_is_older_than_a_request_does_not_answer_it() {
     let mut rig = with_handlers();
     let mut first = Asker::new(&mut rig, "ask", "quotes", correlated("order-21"));

@@ -325,9 +325,15 @@ impl Rig {
     }
 
     /// Puts a message whose id has the origin of another store if `is_old`, as after a restore.
-    pub(crate) fn put_restored(&mut self, queue: &str, body: &str, is_old: bool) {
+    pub(crate) fn put_restored(
+        &mut self,
+        queue: &str,
+        body: &str,
+        options: PutOptions,
+        is_old: bool,
+    ) {
         self.define("model", &[]);
-        self.put("model", body);
+        self.put_with("model", body, options);
         let mut header = self.browse("model").remove(0).message.header;
         header.id = self.memory.next_id();
         header.id.origin ^= u32::from(is_old);

@@ -25,6 +25,7 @@ use crate::contract::probe::SessionCall;
 use crate::contract::reply;
 use crate::contract::task::Delivered;
 use crate::observe::traces::{Sending, Span, What};
+use crate::queues::databases::identity::own_origin;
 use crate::queues::event::Event;
 use crate::queues::request_secret::RequestTagger;
 use crate::queues::route::Route;
@@ -404,6 +405,7 @@ impl LiveSession {
     fn take_reply(&self, awaited: &Awaited<'_>) -> Result<Search, PortError> {
         let (owner, queue) = (self.unit.lock().owner, awaited.queue);
         let (mut others, mut reply) = (Vec::new(), None);
+        let origin = own_origin(&self.shared);
         // Other requests' replies stay taken during the search, so that no page repeats them.
         let searched = loop {
             let select = Select::Correlation(awaited.correlation.clone());
@@ -412,7 +414,8 @@ impl LiveSession {
                 end => break end,
             };
             for message in page {
-                let answers = reply::answers(&message.header, awaited.request, &awaited.tag);
+                let answers =
+                    reply::answers(&message.header, awaited.request, &awaited.tag, origin);
                 match reply.is_none() && answers {
                     true => reply = Some(message),
                     false => others.push((queue.name.clone(), message.header.id.sequence)),

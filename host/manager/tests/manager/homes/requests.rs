@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_manager::api::DeadLetterFilter;
-use oncue_manager::contract::port::PortError;
+use oncue_manager::contract::port::{PortError, PutOptions};
 use oncue_manager::tasks::TaskSession;
 use oncue_store::backup::{LOSS_ACCEPTED_ROW, RESTORED_ROW};
 
@@ -169,7 +169,7 @@ fn a_dead_letter_that_has_sent_a_request_does_not_go_to_a_remote_backout_queue()
 fn a_first_request_for_a_restored_message_is_in_doubt_after_a_move() {
     for is_old in [true, false] {
         let (mut net, site) = (Net::new(), B);
-        net.at[A].put_restored("q", "m", is_old);
+        net.at[A].put_restored("q", "m", PutOptions::default(), is_old);
         net.order(A, to(B)).unwrap();
         net.finish();
         net.at[site].define("service", &[]);
@@ -195,7 +195,7 @@ fn a_restored_dead_letter_is_flagged_at_another_manager() {
     ] {
         let mut net = Net::new();
         net.define("failed", &[("home", "b")]);
-        net.at[A].put_restored("q", "m", is_old);
+        net.at[A].put_restored("q", "m", PutOptions::default(), is_old);
         let attributes = [("backout-threshold", "1"), ("backout-queue", "failed")];
         let attributes = &attributes[..1 + usize::from(queue != "q")];
         for site in [A, B] {
