@@ -121,7 +121,7 @@ pub(super) fn warn_of_lost_limits(context: &Context, mut before: Vec<TargetView>
         let Some(before) = before.iter().find(|it| it.name == after.name) else {
             continue;
         };
-        let has_shrunk = after.queues.len() < before.queues.len();
+        let has_shrunk = before.queues.iter().any(|it| !after.queues.contains(it));
         let loses_tasks =
             after.max_tasks != before.max_tasks && (has_shrunk || after.max_tasks.is_none());
         let loses_rate = after.rate != before.rate && (has_shrunk || after.rate.is_none());
