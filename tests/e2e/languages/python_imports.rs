@@ -12,7 +12,7 @@ const IMPORT: &str = "from oncue_entry.snapshot import Snapshot\n\
 
 /// Libraries that the projects can import.
 const LIBRARIES: [(&str, &str); 17] = [
-    ("fees", "import os\nFOUND = os.path.exists('out/fees')"),
+    ("money", "import decimal\ndecimal.getcontext().prec = 2"),
     ("clock", "import time\nLOADED = time.time()"),
     // This one stands in for a tested library.
     ("six", "import os\nNAME = os.getenv('REGION')"),
@@ -327,7 +327,13 @@ const START: &str = "import os, sys\n\
 /// Asserts `check` in an instance of a project whose variable `stage` differs from the build's.
 #[track_caller]
 fn holds_in_an_instance(lines: &str, check: &str) {
-    let lines = format!("stage = os.getenv('STAGE', 'dev')\n{lines}");
+    holds_after_imports("", lines, check);
+}
+
+/// Does the same for a project that begins with `imports`.
+#[track_caller]
+fn holds_after_imports(imports: &str, lines: &str, check: &str) {
+    let lines = format!("{imports}\nstage = os.getenv('STAGE', 'dev')\n{lines}");
     let script = format!("{START}\nfrom app import *\nassert {check}");
     assert_eq!(import_then(&lines, &script), Ok(()), "{lines}");
 }
@@ -338,7 +344,7 @@ fn libraries_keep_nothing_from_the_builds_import_of_a_project_that_varies() {
     require(&["python3"]);
     for (lines, check) in [
         (
-            "import bus\nvars(bus).setdefault('key', stage)",
+            "vars(bus).setdefault('key', stage)",
             "bus.key == 'live' and 'bus' in preloaded",
         ),
         (
@@ -358,7 +364,7 @@ fn libraries_keep_nothing_from_the_builds_import_of_a_project_that_varies() {
             "len(logging.root.handlers) == 1",
         ),
     ] {
-        holds_in_an_instance(lines, check);
+        holds_after_imports("import bus", lines, check);
     }
 }
 
@@ -374,20 +380,16 @@ fn a_library_whose_import_depends_on_the_project_is_imported_in_the_instance() {
         let lines = format!("import conf\n{change}\nimport engine, bus");
         holds_in_an_instance(&lines, "engine.MODE == 'live'");
     }
+    let check = "engine.MODE == 'dev' and 'engine' in preloaded";
+    holds_after_imports("import conf, engine", "conf.use(stage)", check);
+    let check = "plugins.modes and 'modes' not in preloaded";
+    holds_after_imports("import plugins", "", check);
+    holds_after_imports("import modes, plugins", "", "plugins.modes is modes");
     for (lines, check) in [
-        (
-            "import conf, engine\nconf.use(stage)",
-            "engine.MODE == 'dev' and 'engine' in preloaded",
-        ),
         (
             "if stage == 'live': os.environ['REGION'] = 'eu'\nimport region",
             "region.NAME == 'eu'",
         ),
-        (
-            "import plugins",
-            "plugins.modes and 'modes' not in preloaded",
-        ),
-        ("import modes, plugins", "plugins.modes is modes"),
         (
             "import freezer\nfreezer.start()\nimport sleeper",
             "sleeper.sleep is abs",
@@ -417,7 +419,8 @@ fn only_harmless_code_leaves_later_imports_to_the_build() {
         "from helpers import *\nif stage == 'live': dates.setfirstweekday(6)",
         "import helpers\nclass A:\n def go(self): helpers.sunday()\nif stage == 'live': A().go()",
     ] {
-        holds_in_an_instance(&format!("{change}\nimport weeks"), "weeks.FIRST == 6");
+        let check = "weeks.FIRST == 6 and 'six' not in preloaded";
+        holds_in_an_instance(&format!("{change}\nimport six, weeks"), check);
     }
     for (lines, check) in [
         (
@@ -439,11 +442,58 @@ fn only_harmless_code_leaves_later_imports_to_the_build() {
             log = logging.getLogger(__name__)\n\
             def number(name): return Decimal(os.environ.get(name, '1').strip())\n\
             LIMITS = {'fee': number('FEE'), 'at': int(time.time()), 'in': Path(__file__).parent}\n\
-            import audit, weeks",
-            "{'audit', 'weeks'} <= preloaded",
+            import six, audit",
+            "'six' in preloaded and 'audit' not in preloaded",
         ),
     ] {
         holds_in_an_instance(lines, check);
+    }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn only_inert_statements_may_precede_a_preloaded_untested_package() {
+    require(&["python3"]);
+    for (code, value) in [
+        ("FEE = Decimal(1) / 8", "FEE"),
+        ("def fee(it=Decimal(1) / 8): return it", "fee()"),
+        ("class Fee: it = Decimal(1) / 8", "Fee.it"),
+    ] {
+        let lines = format!("from decimal import Decimal\n{code}\nimport money");
+        holds_after_imports(&lines, "", &format!("str({value}) == '0.125'"));
+    }
+    let inert = "'Text.'\nA: int = -1\nB = {'a': [60 * 60]}\ndef f(a: list[int] = ()): print()\n\
+        class Late(Exception): pass\ntry: import absent\nexcept ImportError: absent = None";
+    let lines = format!("{inert}\nimport money");
+    holds_after_imports(&lines, "", "'money' in preloaded");
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn code_that_runs_without_an_import_belongs_to_the_project() {
+    require(&["python3"]);
+    for run in [
+        "exec('import os; os.getenv(\"A\")', {'__name__': 'json'})",
+        "eval('time.time()', {'time': time})",
+    ] {
+        let script = format!("{START}\nassert 'app' not in preloaded");
+        assert_eq!(import_then(run, &script), Ok(()), "{run}");
+    }
+    let start = "from oncue_entry import files; files.TEMPORARY = '/none'; files.install()\n\
+        import runpy, importlib.util as util; library = {'__name__': 'library'}\n\
+        exec('def load(path): exec(open(path).read(), {})', library)";
+    for run in [
+        "runpy.run_path(path)",
+        "library['load'](path)",
+        "it = util.spec_from_file_location('a', path); \
+        it.loader.exec_module(util.module_from_spec(it))",
+    ] {
+        let lines = format!("{start}\npath = 'dev/account.py'\n{run}");
+        assert_eq!(import(&lines), Ok(()));
+        let write = "import posix; posix.write(posix.open(path, posix.O_WRONLY), \
+            b'import os; os.getenv(\"A\")')";
+        let lines = format!("{start}\npath = 'dev/account.py'; {write}\n{run}");
+        is_refused(&lines, "line 6 of app opens a file");
     }
 }
 
@@ -491,12 +541,12 @@ fn writing_a_file_or_reaching_shared_state_defers_later_imports() {
     ] {
         let lines = format!(
             "import logging\nfrom pathlib import Path\npath = Path('out/' + stage)\n\
-            if stage == 'other': {change}\nimport fees"
+            if stage == 'other': {change}\nimport six"
         );
-        holds_in_an_instance(&lines, "'fees' not in preloaded");
+        holds_in_an_instance(&lines, "'six' not in preloaded");
     }
-    let harmless = "name = stage.replace('a', 'b'), os.environ.copy()\nimport fees";
-    holds_in_an_instance(harmless, "'fees' in preloaded");
+    let harmless = "name = stage.replace('a', 'b'), os.environ.copy()\nimport six";
+    holds_in_an_instance(harmless, "'six' in preloaded");
 }
 
 #[test]
@@ -523,7 +573,7 @@ fn every_way_to_read_the_environment_at_import_is_noticed() {
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_package_that_reads_the_clock_at_import_is_deferred_or_reported() {
     require(&["python3"]);
-    holds_in_an_instance("import clock", "'clock' not in preloaded");
+    holds_after_imports("import clock", "", "'clock' not in preloaded");
     let script = format!("{START}\nassert 'clock reads the clock' in open('out/warnings').read()");
     assert_eq!(import_then("import clock", &script), Ok(()));
 }
@@ -540,7 +590,7 @@ fn an_instance_follows_its_own_search_path() {
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_package_that_scans_the_environment_is_deferred_or_reported() {
     require(&["python3"]);
-    holds_in_an_instance("import scanner", "scanner.SET == ['STAGE']");
+    holds_after_imports("import scanner", "", "scanner.SET == ['STAGE']");
     // The script fails on purpose, because only a failure returns the standard error.
     let script = format!("import os\nos.environ['OTHER'] = 'a'\n{START}\nos._exit(1)");
     let said = import_then("import scanner", &script).expect_err("exits");

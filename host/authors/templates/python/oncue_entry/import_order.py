@@ -1,12 +1,15 @@
 """Finds the library modules whose import may depend on what the project did before it. Importing
 one of them ahead of the project could change its behaviour, so `preload` leaves it to the instance.
 
-The rule is closed: only the names in `HARMLESS` leave later imports alone. Any other mention of a
-tested library *affects* that library, and a mention of any other package affects every package.
+Both rules are closed. The import of an untested package may change or read anything, so only inert
+statements may precede it. Tested libraries and the standard library may also follow code that uses
+the names in `HARMLESS`. Any other mention of a tested library *affects* that library, and a mention
+of any other package affects every package.
 Mentions are found in the source, because an instance may take a branch that the build does not.
 Variables need no tracking, because code must mention a package to obtain one of its objects."""
 
 import ast
+import builtins
 import sys
 from collections import defaultdict
 from collections.abc import Iterator
@@ -56,6 +59,7 @@ PLAIN_SPECIAL = {"__doc__", "__file__", "__init__", "__name__", "__qualname__", 
 # A harmless module also exposes the modules that it imports, as in `os.path.sys`.
 OTHER_MODULES = sys.stdlib_module_names - {"abc", "copy", "datetime", "time"}
 EVERY_PACKAGE = "*"
+UNTESTED_PACKAGES = "?"
 
 Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
 
@@ -97,8 +101,45 @@ def _children(node: ast.AST) -> Iterator[ast.AST]:
     """Yields the children of a node, except for annotations that only name types."""
     annotation = getattr(node, "annotation", None) or getattr(node, "returns", None)
     for child in imports.live_children(node):
-        if child is not annotation or any(isinstance(it, ast.Call) for it in ast.walk(child)):
+        if child is not annotation or _has_call(child):
             yield child
+
+
+def _is_literal(node: ast.expr | None) -> bool:
+    parts = (ast.Constant, ast.Tuple, ast.List, ast.Set, ast.Dict, ast.UnaryOp, ast.BinOp)
+    return node is None or all(
+        isinstance(it, parts) for it in ast.walk(node) if isinstance(it, ast.expr)
+    )
+
+
+def _has_call(node: ast.AST | None) -> bool:
+    return node is not None and any(isinstance(it, ast.Call) for it in ast.walk(node))
+
+
+def _is_inert(node: ast.AST) -> bool:
+    """Returns whether a statement only imports, defines without calls, or assigns a literal."""
+    match node:
+        case ast.Import() | ast.ImportFrom() | ast.Pass() | ast.Expr(ast.Constant()):
+            return True
+        case ast.Assign(targets, value):
+            return all(isinstance(it, ast.Name) for it in targets) and _is_literal(value)
+        case ast.AnnAssign(ast.Name(), annotation, value):
+            return not _has_call(annotation) and _is_literal(value)
+        case ast.FunctionDef(decorator_list=[]) | ast.AsyncFunctionDef(decorator_list=[]):
+            defaults = (*node.args.defaults, *node.args.kw_defaults)
+            has_call = _has_call(node.args) or _has_call(node.returns)
+            return not has_call and all(map(_is_literal, defaults))
+        case ast.ClassDef(keywords=[], decorator_list=[]):
+            # Any other base class may run code through its metaclass or `__init_subclass__`.
+            is_plain = all(isinstance(it, ast.Name) and it.id in dir(builtins) for it in node.bases)
+            return is_plain and all(map(_is_inert, node.body))
+        case ast.Try(body, handlers, orelse, finalbody):
+            return all(map(_is_inert, (*body, *handlers, *orelse, *finalbody)))
+        case ast.ExceptHandler(kind, _, body):
+            return not _has_call(kind) and all(map(_is_inert, body))
+        case ast.If() if imports.live_children(node) is node.orelse:
+            return all(map(_is_inert, node.orelse))
+    return False
 
 
 class _Source:
@@ -150,6 +191,8 @@ class _Effects:
             start = min(it.lineno for it in (node, *getattr(node, "decorator_list", ())))
             if start <= line and node not in self._seen:
                 self._seen.add(node)
+                if not _is_inert(node):
+                    yield UNTESTED_PACKAGES
                 yield from self._of(source, node, is_called=False)
 
     def _resolve(
@@ -332,25 +375,19 @@ class ImportOrder:
             self._defer()
             self._stack.append(None)
             return
-        package, is_skippable = _package(spec.name), False
+        package, is_late = _package(spec.name), False
         if not self._is_in_library():
-            is_skippable = package not in STABLE and not self._is_certain(frame)
             self._add_effects(frame)
+            # An instance may never make an import that is not in top-level code.
+            is_top_level = {it.f_code.co_name for it in _own_frames(frame)} == {"<module>"}
+            is_first = is_top_level and UNTESTED_PACKAGES not in self._affected
+            is_late = package not in STABLE and not is_first
         self._stack.append((spec.name, len(self.modules)))
         self.modules.setdefault(spec.name, spec)
-        if self._is_early:
+        if self._is_early and (package in STABLE or UNTESTED_PACKAGES not in self._affected):
             self.early.add(spec.name)
-        if is_skippable or {EVERY_PACKAGE, package} & self._affected:
+        if is_late or {EVERY_PACKAGE, package} & self._affected:
             self._defer()
-
-    def _is_certain(self, frame: FrameType) -> bool:
-        """Returns whether every instance makes the current import."""
-        callers = list(_own_frames(frame))
-        for caller in callers:
-            statements: Any = self._effects.source(caller.f_globals["__name__"]).certain_imports
-            if all(it.lineno != caller.f_lineno for it in statements):
-                return False
-        return bool(callers)
 
     def _add_effects(self, frame: FrameType) -> None:
         """Adds the packages that the project's source may change before the current line."""

@@ -39,13 +39,13 @@ CO_OPTIMIZED = 1
 # The unqualified names of the native functions whose results vary.
 VARYING = {"random", "getrandbits", "urandom"} | CLOCKS | DATE_CLOCKS
 # The native functions that read a file or folder, and those that only read its metadata.
-FILE_READS = {"open", "listdir", "scandir"}
+FILE_READS = {"open", "open_code", "listdir", "scandir"}
 FILE_LOOKUPS = {"stat", "lstat", "access"}
 FILE_CALL = files._Switch.__call__.__code__
 # The paths below the project's folder that are not the project's own files.
 LIBRARY_FOLDERS = (*imports.KIT, f"{imports.PROJECT}.venv/", f"{imports.PROJECT}out/time-zones/")
-# These modules search every folder of `sys.path` for installed packages.
-PACKAGE_SEARCHES = ("importlib.metadata", "importlib_metadata", unsupported.__name__)
+# These modules search every folder of `sys.path` for modules or installed packages.
+SEARCHES = ("importlib.metadata", "importlib_metadata", imports.__name__, unsupported.__name__)
 # The unqualified names of all functions that `Snapshot._observe` looks for.
 OBSERVED = {"seed", "_getpid", "__getitem__", "__setitem__", "__iter__", "_read_all_variables"}
 OBSERVED |= VARYING | FILE_READS | FILE_LOOKUPS
@@ -81,11 +81,27 @@ def _watching_environment() -> Iterator[None]:
         posix.environ = variables
 
 
-def _importing(frame: FrameType | None) -> str:
-    """The innermost module that is being imported; `app` while its handler is made."""
-    while frame is not None and frame.f_code.co_name != "<module>":
+def _import_frame(frame: FrameType | None) -> FrameType | None:
+    """Returns the top-level frame of the innermost module that is being imported. Code that `exec`
+    runs is also named `<module>`, so only the frame that the import system started counts."""
+    found = None
+    while frame is not None:
+        if frame.f_code.co_name == "<module>":
+            found = frame
+            if frame.f_globals.get("__name__") in imports.own:
+                return found
+        elif found and frame.f_code is LOAD:
+            return found
+        elif frame.f_code is Snapshot._make.__code__:
+            break
         frame = frame.f_back
-    return "app" if frame is None else frame.f_globals.get("__name__", "")
+    return None
+
+
+def _importing(frame: FrameType | None) -> str:
+    """Returns the innermost module that is being imported, or `app` while its handler is made."""
+    found = _import_frame(frame)
+    return "app" if found is None else found.f_globals.get("__name__", "")
 
 
 def _is_clock(called: Any) -> bool:
@@ -133,27 +149,34 @@ def _may_detect_fork(caller: FrameType | None) -> bool:
     return bool(caller.f_code.co_flags & CO_OPTIMIZED) or _has_getpid_function(caller.f_code)
 
 
-def _is_project_file(target: Any, function: str) -> bool:
-    """Returns whether a file function that succeeded on `target` would fail in an instance."""
+def _is_project_file(path: str, function: str) -> bool:
+    """Returns whether a file function that succeeded on `path` would fail in an instance."""
+    path = os.path.abspath(path) + "/"
+    # A search for an optional file starts by checking that the project's folder exists, and
+    # `inspect` checks that a source file does.
+    if path == imports.PROJECT or path.endswith(".py/"):
+        if function in FILE_LOOKUPS:
+            return False
+    return path.startswith(imports.PROJECT) and not path.startswith(LIBRARY_FOLDERS)
+
+
+def _file_user(frame: FrameType | None, target: Any, function: str) -> str | None:
+    """Returns the line of the project on whose behalf one of its files was used, if any."""
     if isinstance(target, int):
-        return False
-    path = os.path.abspath(os.fsdecode(target or ".")) + "/"
-    # A search for an optional file starts by checking that the project's folder exists.
-    if path == imports.PROJECT:
-        return function in FILE_READS
-    # `inspect`, `warnings` and `linecache` read source files, but work without them.
-    is_exempt = path.startswith(LIBRARY_FOLDERS) or path.endswith(".py/")
-    return path.startswith(imports.PROJECT) and not is_exempt
-
-
-def _file_user(frame: FrameType | None) -> str | None:
-    """Returns the line of the project on whose behalf a file function was called, if any."""
+        return None
+    path = os.fsdecode(target or ".")
+    if not _is_project_file(path, function):
+        return None
+    last = _import_frame(frame)
     while frame is not None:
-        module, function = frame.f_globals.get("__name__", ""), frame.f_code.co_name
+        module = frame.f_globals.get("__name__", "")
         if module in imports.own:
             return f"line {frame.f_lineno} of {module}"
         # An installed package is imported only once, and `realpath` needs no files.
-        if function in ("<module>", "realpath") or module.startswith(PACKAGE_SEARCHES):
+        if frame is last or frame.f_code.co_name == "realpath" or str(module).startswith(SEARCHES):
+            break
+        # `inspect` and `warnings` read source files through `linecache`, but work without them.
+        if module == "linecache" and path.endswith(".py"):
             break
         frame = frame.f_back
     return None
@@ -314,8 +337,15 @@ class Snapshot:
     def _note_file(self, frame: FrameType, called: Any) -> None:
         """Notes a native call that succeeded, if it used a file that an instance does not have."""
         name = called.__name__
-        if frame.f_code is FILE_CALL and _is_project_file(frame.f_locals["target"], name):
-            self._opens = _file_user(frame) or self._opens
+        user = None
+        if frame.f_code is FILE_CALL:
+            user = _file_user(frame, frame.f_locals["target"], name)
+        elif called is _io.open_code:
+            # The profiler gets no arguments. Loaders name theirs `path`, and `runpy` uses `fname`.
+            names = frame.f_locals if frame.f_code.co_flags & CO_OPTIMIZED else {}
+            user = _file_user(frame, names.get("path", names.get("fname", imports.PROJECT)), name)
+        if user:
+            self._opens = user
         elif called is _io.open:
             while frame.f_back and frame.f_globals.get("__package__") in ("pathlib", __package__):
                 frame = frame.f_back
