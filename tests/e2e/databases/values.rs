@@ -31,6 +31,7 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
     other_types_arrive_as_text(&scene);
     bytes_take_the_expected_type(&scene);
     only_strings_are_read_as_text(&scene);
+    a_value_is_not_read_as_a_narrower_type(&scene);
     results_and_errors_are_described(&scene);
 
     // A batch passes its inbox rows as arrays.
@@ -176,6 +177,36 @@ fn only_strings_are_read_as_text(scene: &Scene) {
     let ignored = scene.attempt(json!([insert]));
     ignored.expect_err("an ignored error");
     assert_eq!(scene.notes(), "");
+}
+
+fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
+    let run = |sql: &str, value: &str| scene.try_step(json!({ "sql": sql, "parameters": [value] }));
+    let (large, noon) = ("integer:9007199254740993", "timestamp:2026-01-31T12:00:00");
+    for (sql, value, cast) in [
+        ("SELECT 1000 / $1 > 333", "numeric:3", "$1::numeric"),
+        ("SELECT round($1) = 3", "numeric:2.5", "$1::numeric"),
+        ("SELECT abs($1) > 9007199254740992", large, "$1::bigint"),
+        ("SELECT date '2026-01-31' < $1", noon, "$1::timestamp"),
+    ] {
+        let report = run(sql, value);
+        assert_eq!(report["error"], "42804", "{sql}");
+        assert!(
+            report["message"].as_str().unwrap().contains(cast),
+            "{report}"
+        );
+        let report = run(&sql.replace("$1", cast), value);
+        assert_eq!(report["rows"], json!([["boolean:true"]]), "{sql}");
+    }
+    assert_eq!(run("SELECT now() + $1", "integer:30")["error"], "42804");
+    for (sql, value) in [
+        ("SELECT $1 * interval '1 day' = '2 days'", "integer:2"),
+        (
+            "SELECT date '2026-01-31' = $1",
+            "timestamptz:2026-01-31T00:00:00+01:00",
+        ),
+    ] {
+        assert_eq!(run(sql, value)["rows"], json!([["boolean:true"]]), "{sql}");
+    }
 }
 
 fn results_and_errors_are_described(scene: &Scene) {

@@ -1,7 +1,8 @@
-//! Detects a parameter that PostgreSQL has read as text, although its value is not a string.
+//! Detects a parameter that PostgreSQL has read as a type that changes its value or meaning.
 //!
 //! PostgreSQL infers `text` wherever several types fit. `$1 <= $2` then compares 1000 and 500
-//! alphabetically, and `doc ->> $1` treats an index as a key. The inferred types arrive with the
+//! alphabetically, and `doc ->> $1` treats an index as a key. Elsewhere it infers the other
+//! operand's type, so `due < $1` drops a timestamp's time of day. The inferred types arrive with the
 //! statement's result, so the check costs no round trip. The caller must abort the transaction if
 //! the check fails, because the statement has already run.
 
@@ -14,10 +15,22 @@ const TEXT_TYPES: [u32; 4] = [19, 25, 1042, 1043];
 /// The ids of the arrays of [`TEXT_TYPES`].
 const TEXT_ARRAY_TYPES: [u32; 4] = [1003, 1009, 1014, 1015];
 
+/// The types that can misread a number or a timestamp: the name, and the ids of the type and its
+/// array in `pg_type`.
+const NARROW_TYPES: [(&str, [u32; 2]); 7] = [
+    ("smallint", [21, 1005]),
+    ("integer", [23, 1007]),
+    ("bigint", [20, 1016]),
+    ("real", [700, 1021]),
+    ("float8", [701, 1022]),
+    ("date", [1082, 1182]),
+    ("interval", [1186, 1187]),
+];
+
 /// The SQLSTATE `datatype_mismatch`.
 const DATATYPE_MISMATCH: &str = "42804";
 
-/// Returns whether any of the values must not be read as text.
+/// Returns whether PostgreSQL could misread any of the values.
 pub(super) fn needs_check(values: &[Value]) -> bool {
     values.iter().any(|value| match value {
         Value::Single(scalar) => sql_type(scalar).is_some(),
@@ -25,12 +38,20 @@ pub(super) fn needs_check(values: &[Value]) -> bool {
     })
 }
 
-/// Returns an error for the first value that was wrongly read as text. `inferred` holds the type
+/// Returns an error for the first value that was read as the wrong type. `inferred` holds the type
 /// OID of each parameter.
 pub(super) fn find_mismatch(values: &[Value], inferred: &[u32]) -> Option<SqlError> {
     let mut parameters = values.iter().zip(inferred).enumerate();
     parameters.find_map(|(at, (value, &type_oid))| {
-        let (cast, number) = (missing_cast(value, type_oid)?, at + 1);
+        let number = at + 1;
+        if let Some((cast, read_as)) = narrowed(value, type_oid) {
+            let message = format!(
+                "parameter ${number} is a value of type {cast}, but PostgreSQL reads it as \
+                 {read_as} in this statement, which can change the result; write ${number}::{cast}"
+            );
+            return Some(server_error(DATATYPE_MISMATCH, message));
+        }
+        let cast = missing_cast(value, type_oid)?;
         let strings = match value {
             Value::Single(_) => "a string",
             Value::Array(_) => "strings",
@@ -41,6 +62,46 @@ pub(super) fn find_mismatch(values: &[Value], inferred: &[u32]) -> Option<SqlErr
         );
         Some(server_error(DATATYPE_MISMATCH, message))
     })
+}
+
+/// Returns the type of `value` and the name of the inferred type, if that type loses precision or
+/// gives the value a unit.
+fn narrowed(value: &Value, inferred: u32) -> Option<(String, &'static str)> {
+    let (read_as, _) = NARROW_TYPES
+        .iter()
+        .find(|(_, ids)| ids.contains(&inferred))?;
+    let (scalars, suffix) = match value {
+        Value::Single(scalar) => (std::slice::from_ref(scalar), ""),
+        Value::Array(items) => (&items[..], "[]"),
+    };
+    let misread = scalars.iter().find(|it| is_misread(it, read_as))?;
+    Some((format!("{}{suffix}", sql_type(misread)?), read_as))
+}
+
+/// Returns whether reading `scalar` as the type `read_as` can silently change a result.
+fn is_misread(scalar: &Scalar, read_as: &str) -> bool {
+    match (scalar, read_as) {
+        // A bare number would be read as seconds.
+        (Scalar::Integer(_) | Scalar::Float(_), "interval") => true,
+        // Smaller integers are exact as floats, and `$1 * interval '1 day'` needs them.
+        (Scalar::Integer(value), "real") => value.unsigned_abs() > 1 << f32::MANTISSA_DIGITS,
+        (Scalar::Integer(value), "float8") => value.unsigned_abs() > 1 << f64::MANTISSA_DIGITS,
+        (Scalar::Numeric(_), _) => read_as != "date",
+        // Go has no date type, so it passes a date as midnight.
+        (Scalar::Timestamp(text) | Scalar::Timestamptz(text), "date") => !is_midnight(text),
+        _ => false,
+    }
+}
+
+/// Returns whether the text of a timestamp has no time of day other than 00:00:00.
+fn is_midnight(timestamp: &str) -> bool {
+    let Some((_, time)) = timestamp.split_once(['T', ' ']) else {
+        return true;
+    };
+    let time = time
+        .chars()
+        .take_while(|it| matches!(it, '0'..='9' | ':' | '.'));
+    time.filter(char::is_ascii_digit).all(|it| it == '0')
 }
 
 /// Returns the type to cast `value` to, or `None` if the inferred type does not misread it as text.
