@@ -188,6 +188,7 @@ impl<'a> Arrivals<'a> {
         };
         let (id, by) = (shared.store.next_id(), format!("channel/{}", self.from));
         let mut put = put::build(request, &QueueAttributes::default(), now, id, Some(by))?;
+        crate::queues::lost_marks::accept_flag(&carried.properties, &mut put.header);
         put.header.put_time = Timestamp(now.0.saturating_sub(carried.age));
         // A relay measures the time to live from the put time, but an idempotency key must be
         // checked against the time of the original put.

@@ -21,7 +21,6 @@ use crate::contract::original_put::{FIRST_ID, IMPORTED_FROM};
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::reply::{NO_REQUEST, is_reply_queue, request_of};
 use crate::queues::declared::RedriveRoom;
-use crate::queues::lost_marks::RESTORED;
 use crate::queues::redriven::{REPORT_EXPIRY, RESENT_FROM};
 use crate::tasks::request_marks::deletion_if_marked;
 
@@ -89,14 +88,7 @@ fn edited(mut original: Header, options: PutOptions, unset: &[String]) -> PutOpt
     let amqp = original.amqp.map(|it| resent(&it, &options, unset));
     let mut properties = original.properties;
     properties.retain(|(name, _)| {
-        ![
-            RESENT_FROM,
-            IMPORTED_FROM,
-            FIRST_ID,
-            REPORT_EXPIRY,
-            RESTORED,
-        ]
-        .contains(&name.as_str())
+        ![RESENT_FROM, IMPORTED_FROM, FIRST_ID, REPORT_EXPIRY].contains(&name.as_str())
             && !unset.contains(name)
             && options.properties.iter().all(|(given, _)| given != name)
     });

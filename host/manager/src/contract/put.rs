@@ -92,13 +92,16 @@ pub(crate) fn is_oversized(publication: &Publication) -> bool {
 /// The maximum delivery delay (one year), in milliseconds.
 pub const MAX_DELAY: u64 = 366 * 24 * 3_600_000;
 
+/// The property of a message that predates a restore or a repair, and has had another id.
+pub(crate) const RESTORED: &str = "oncue-restored";
+
 /// Validates a put request and converts it to a store operation.
 ///
 /// An invalid trace context is dropped, because tracing must never make a put fail.
 ///
-/// The properties [`USER_ID`], [`EXCHANGE`], [`ROUTING_KEY`], [`OWN_EXPIRY`] and [`OWN_PRIORITY`]
-/// are dropped too. Readers trust these values, so a sender must not set them. They cause no error,
-/// because the sender may just have copied them from another message.
+/// The properties [`USER_ID`], [`EXCHANGE`], [`ROUTING_KEY`], [`OWN_EXPIRY`], [`OWN_PRIORITY`] and
+/// `oncue-restored` are dropped too. Readers trust these values, so a sender must not set them.
+/// They cause no error, because the sender may just have copied them from another message.
 ///
 /// # Errors
 /// `invalid-message`, listing every invalid option.
@@ -111,7 +114,14 @@ pub fn build(
 ) -> Result<Put, ApiError> {
     let properties = &mut request.options.properties;
     if !properties.is_empty() {
-        let trusted = [USER_ID, EXCHANGE, ROUTING_KEY, OWN_EXPIRY, OWN_PRIORITY];
+        let trusted = [
+            USER_ID,
+            EXCHANGE,
+            ROUTING_KEY,
+            OWN_EXPIRY,
+            OWN_PRIORITY,
+            RESTORED,
+        ];
         properties.retain(|(name, _)| !trusted.contains(&name.as_str()));
         super::trace_headers::clean(properties);
     }

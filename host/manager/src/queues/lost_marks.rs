@@ -13,9 +13,7 @@ use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_store::{Store, StoreError};
 
 use super::redriven::add_flag;
-
-/// The property of a message that predates a restore or a repair, and has had another id.
-pub(crate) const RESTORED: &str = "oncue-restored";
+use crate::contract::put::RESTORED;
 
 const NAMESPACE: &str = "oncue/manager";
 
@@ -83,19 +81,27 @@ pub(crate) fn reports(store: &dyn Store) -> Result<Vec<(QueueName, Timestamp)>, 
     Ok(reports)
 }
 
-fn is_flagged(header: &Header) -> bool {
-    header.properties.iter().any(|(name, _)| name == RESTORED)
+fn is_flagged(properties: &[(String, String)]) -> bool {
+    properties.iter().any(|(name, _)| name == RESTORED)
+}
+
+/// Gives `header` the property [`RESTORED`] if it is among `sent`, the properties with which another
+/// queue manager sent the message. Building a put drops the property, because clients may not set it.
+pub(crate) fn accept_flag(sent: &[(String, String)], header: &mut Header) {
+    if is_flagged(sent) {
+        add_flag(&mut header.properties, RESTORED);
+    }
 }
 
 /// Returns whether a message predates a restore or a repair, under its current or an earlier id.
 pub(crate) fn predates_loss(store: &dyn Store, header: &Header) -> bool {
-    is_flagged(header) || header.id.origin != store.next_id().origin
+    is_flagged(&header.properties) || header.id.origin != store.next_id().origin
 }
 
 /// Adds the property [`RESTORED`] to `header` if the message predates a loss. Call this before the
 /// message gets a new id.
 pub(crate) fn carry_over(store: &dyn Store, header: &mut Header) {
-    if !is_flagged(header) && predates_loss(store, header) {
+    if !is_flagged(&header.properties) && predates_loss(store, header) {
         add_flag(&mut header.properties, RESTORED);
     }
 }

@@ -69,7 +69,11 @@ fn an_expiry_raises_an_alarm_only_after_a_request() {
 fn a_first_request_is_in_doubt_if_its_message_predates_a_repair() {
     for is_old in [true, false] {
         let mut rig = two(slots(2));
-        rig.put_restored("ask", "one", PutOptions::default(), is_old);
+        let forged = PutOptions {
+            properties: vec![("oncue-restored".to_owned(), "true".to_owned())],
+            ..PutOptions::default()
+        };
+        rig.put_restored("ask", "one", forged, is_old);
         let asker = rig.task_of("ask");
         rig.got(&asker);
         assert!(rig.poll(&mut asks(&asker, 1_000)).is_none());
