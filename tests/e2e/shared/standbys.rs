@@ -148,7 +148,7 @@ fn a_host_ends_when_an_asynchronous_standby_is_promoted_and_goes_on_with_accept_
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
-fn an_accepted_loss_renews_the_origin_once() {
+fn accept_loss_renews_the_origin_unless_another_host_is_the_owner() {
     let primary = Database::start();
     let (standby, home) = (primary.standby(), Dirs::new());
     let origin = |host: &Host| {
@@ -163,15 +163,28 @@ fn an_accepted_loss_renews_the_origin_once() {
     assert_eq!(host.stop(), 0);
     fail_over(&primary, &standby);
 
-    let [first, second] = [home, Dirs::new()].map(|home| {
-        let host = join(&home, &standby.url(), "a", &["--accept-loss"]);
-        owner([&host]);
-        let after = origin(&host);
-        assert_eq!(host.stop(), 0);
-        after
+    let url = standby.url();
+    let first = join(&home, &url, "a", &["--accept-loss"]);
+    owner([&first]);
+    let renewed = origin(&first);
+    assert_ne!(renewed, before);
+
+    // The flag of a host that has followed another owner declares nothing.
+    let other = Dirs::new();
+    let second = join(&other, &url, "b", &["--accept-loss"]);
+    until("the warning", || {
+        second.log().contains("declares no new loss")
     });
-    assert_ne!(first, before);
-    assert_eq!(second, first);
+    assert_eq!(first.stop(), 0);
+    owner([&second]);
+    assert_eq!(origin(&second), renewed);
+    assert_eq!(second.stop(), 0);
+
+    // A new host cannot detect a loss, so it relies on the flag.
+    let new = Dirs::new();
+    let third = join(&new, &url, "c", &["--accept-loss"]);
+    owner([&third]);
+    assert_ne!(origin(&third), renewed);
 }
 
 #[test]

@@ -87,6 +87,7 @@ pub(crate) struct HostState {
     /// Whether this host was started with `--accept-loss` while the database reports lost commits.
     /// Such a host may become the store's owner despite that report.
     pub(crate) accepts_loss: bool,
+    pub(crate) declared_loss: super::DeclaredLoss,
     /// Whether the process is shutting down, and will read no more log entries from the database.
     pub(crate) is_stopping: bool,
     pub(super) successor: Option<String>,

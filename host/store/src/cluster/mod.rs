@@ -15,6 +15,7 @@
 
 mod candidate;
 mod database;
+mod declared_loss;
 mod mark;
 mod member;
 mod refusal;
@@ -26,6 +27,7 @@ pub(crate) use self::candidate::Candidate;
 pub use self::database::{
     BaseSnapshot, Beat, Claim, Connection, Database, Entry, Lease, Rejected, State,
 };
+pub(crate) use self::declared_loss::DeclaredLoss;
 pub(crate) use self::mark::Mark;
 pub use self::mark::origin_of_copy;
 pub use self::member::{Identity, LEASE, MAX_LEASE, Member, Presence, Role};

@@ -287,6 +287,15 @@ impl Follower {
         self.candidate
             .observe(Some(lease), member.clock.stopwatch());
         self.candidate.check_length(lease, member);
+        if self.copy.options.accept_loss
+            && (member.host_state.lock().declared_loss).observe(lease, member.nonce())
+        {
+            tracing::warn!(
+                "another host is using the store, so --accept-loss declares no new loss of commits. \
+                 If the database has lost commits that no host has reported, stop all hosts, and \
+                 start one of them with the flag"
+            );
+        }
         if lease.epoch == 0 && state.base.is_none() && state.is_base_begun {
             return Err(io::Error::other(
                 "a restore into the store has not finished; wait for it to finish, or run the \

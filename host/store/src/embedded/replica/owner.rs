@@ -8,8 +8,8 @@ use oncue_core::unit_of_work::{RecordKind, Unit};
 use super::copy::{CopyState, LocalCopy};
 use super::salvaged_copy::flush_before_closing;
 use super::term_history::TermHistory;
-use crate::backup::{LOSS_ACCEPTED_ROW, UNCHECKED_REPAIR_ROW};
-use crate::cluster::{Reason, Role, SharedLog};
+use crate::backup::{LOSS_ACCEPTED_ROW, RESTORED_ROW, UNCHECKED_REPAIR_ROW};
+use crate::cluster::{DeclaredLoss, Reason, Role, SharedLog};
 use crate::disk::is_shortage;
 use crate::embedded::batch::Progress;
 use crate::embedded::commit::inbox::weight;
@@ -119,7 +119,7 @@ fn open(
     let opening = log.claim(seen).map_err(WriteFault::Write)?;
     let terms = TermHistory::next_row(&engine, log.member.nonce())?;
     let mut rows = Vec::new();
-    let accepts_loss = log.member.host_state.lock().accepts_loss;
+    let accepts_loss = has_accepted_loss(log, &engine, &recovered);
     if accepts_loss && engine.end().number > 0 {
         // The surviving messages may have been handled or sent in the lost commits. A new origin
         // makes the queue manager treat them as restored.
@@ -141,6 +141,7 @@ fn open(
     rows.extend([recovery::opening_row(opening), terms]);
     engine.write_unflushed(rows)?;
     log.accept_loss().map_err(WriteFault::Write)?;
+    log.member.host_state.lock().declared_loss = DeclaredLoss::Over;
     Ok(Opened {
         engine,
         index,
@@ -148,6 +149,26 @@ fn open(
         recovered,
         first_fresh: u64::from(opening) << SEQUENCE_BITS,
     })
+}
+
+/// Returns whether the operator has accepted a loss of commits, whether or not a host detected it.
+fn has_accepted_loss(log: &SharedLog, engine: &Engine, recovered: &Recovered) -> bool {
+    let state = log.member.host_state.lock();
+    if state.accepts_loss {
+        return true;
+    }
+    // The flag also confirms a switch to an empty or a restored store, which needs nothing more.
+    let mut records = recovered.records.iter();
+    let is_restored =
+        records.any(|(kind, name, _)| *kind == RecordKind::Host && name == RESTORED_ROW);
+    let is_declared = state.declared_loss.is_pending() && engine.end().number > 0 && !is_restored;
+    if is_declared {
+        tracing::warn!(
+            "no loss of commits was detected, but the host takes the precautions for one, because \
+             accept-loss is set. Omit --accept-loss at the next start"
+        );
+    }
+    is_declared
 }
 
 /// Returns an error if a unit of work is too large for the database. Sending it would stall all
