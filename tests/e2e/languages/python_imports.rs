@@ -68,6 +68,12 @@ fn import_then(lines: &str, script: &str) -> Result<(), String> {
     write("../forks.py", forks);
     let seeded = "import random, time\nSEED = time.time() % 9\ndice = random.Random(SEED)";
     write("../seeded.py", seeded);
+    let copies = "import copy, random\ndice = copy.copy(random.Random(4))";
+    write("../copies.py", copies);
+    write("../twins.py", &copies.replace('4', ""));
+    let restores = "import random\ndice = random.Random()\nstate = dice.getstate()\n\
+        dice.seed(4)\ndice.setstate(state)";
+    write("../restores.py", restores);
     write("../orjson.cpython-39-darwin.so", "");
     fs::create_dir_all(folder.join("modes")).expect("created");
     write("modes/__init__.py", "import os\nos.mode = 'dry'");
@@ -687,4 +693,44 @@ fn variables_and_seeds_that_are_set_at_import_reach_each_instance() {
         let script = format!("{script}\n{first}\nassert {check}");
         assert_eq!(import_then(lines, &script), Ok(()), "{lines}");
     }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_generator_that_is_restored_at_import_is_reseeded_only_if_its_source_was_unseeded() {
+    require(&["python3"]);
+    let start = "import copy, pickle, random\nfour = random.Random(4)";
+    let end = "from oncue_entry import exits\nexits.end_build()\nsnapshot.end_build()";
+    let check = "import app, random\nassert app.dice.random() == random.Random(4).random()";
+    let script = format!("{end}\nsnapshot.handler('OnMessage')\n{check}");
+    for lines in [
+        "dice = copy.deepcopy(four)",
+        "dice = pickle.loads(pickle.dumps(four))",
+        "dice = random.Random()\ndice.setstate(four.getstate())",
+        "from copies import dice",
+    ] {
+        let lines = format!("{start}\n{lines}");
+        assert_eq!(import_then(&lines, &script), Ok(()), "{lines}");
+    }
+    for varies in ["copy.copy(four)", "random.getstate()"] {
+        let lines = format!("open('README.md').close()\n{start}\n{varies}");
+        is_refused(&lines, "line 2 of app opens a file");
+    }
+    is_refused("import twins", "['twins'] draw random numbers");
+    let differs = format!("{START}\nfrom restores import *\nassert dice.getstate() != state");
+    assert_eq!(import_then("import restores", &differs), Ok(()));
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn requirements_are_packed_even_if_the_project_imports_none() {
+    require(&["python3"]);
+    // The source folder of an editable package, /2, may hold secrets.
+    let script = "import os, sys\nfrom oncue_entry import archive\n\
+        sys.path += ['/1', '/2']\n\
+        os.listdir = {'/1': ['fee-1.0.dist-info'], '/2': ['fee.egg-info', '.env']}.get\n\
+        assert archive.package_folders() == []\n\
+        with open('requirements.txt', 'a') as file: file.write('fee')\n\
+        assert archive.package_folders() == ['/1']";
+    assert_eq!(import_then("", script), Ok(()));
 }

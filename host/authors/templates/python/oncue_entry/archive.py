@@ -30,13 +30,30 @@ excluded: set[str] = set()
 before_packing: list[Callable[[], None]] = []
 
 
+def has_requirements() -> bool:
+    """Returns whether build.sh has installed packages for the project, besides its own tools."""
+    with contextlib.suppress(FileNotFoundError), open(f"{PROJECT}requirements.txt", "rb") as file:
+        return any(line.strip()[:1] not in (b"", b"#") for line in file)
+    return False
+
+
+def _has_distributions(folder: str) -> bool:
+    return any(name.endswith(".dist-info") for name in os.listdir(folder))
+
+
 def package_folders() -> list[str]:
-    """Returns the folders from which the project has imported installed packages."""
+    """Returns the folders from which the project has imported installed packages, and the folder
+    with its requirements, which a handler can also find by a search, as for entry points."""
     paths = [vars(module).get("__file__") or "" for module in _modules()]
     paths += (spec.origin or "" for spec in compiled.values())
     # componentize-py mounts the project at /0, and each folder of packages at the next number.
     folders = (it for it in sys.path if it[1:].isdigit() and f"{it}/" != PROJECT)
-    return [it for it in folders if any(path.startswith(f"{it}/") for path in paths)]
+    return [
+        it
+        for it in folders
+        if any(path.startswith(f"{it}/") for path in paths)
+        or (has_requirements() and _has_distributions(it))
+    ]
 
 
 def _modules() -> list[object]:

@@ -32,7 +32,7 @@ def _uses_libraries(kit_modules: set[str]) -> bool:
 
 def seal(kit_modules: set[str], end_pass: Callable[[], None], warm_up: Callable[[], None]) -> None:
     """Prepares the interpreter for running without files, and for cheap instances."""
-    if _uses_libraries(kit_modules):
+    if _uses_libraries(kit_modules) or archive.has_requirements():
         archive.pack()
     archive.list_project()
     imports.import_encodings()

@@ -5,6 +5,7 @@ while they are imported, `preload` makes a snapshot without them and each instan
 installed packages an instance looks like a forked process: it has a process id of its own."""
 
 import _io
+import _random
 import contextlib
 import gc
 import importlib
@@ -38,6 +39,8 @@ URANDOM = os.urandom
 CO_OPTIMIZED = 1
 # The unqualified names of the native functions whose results vary.
 VARYING = {"random", "getrandbits", "urandom"} | CLOCKS | DATE_CLOCKS
+# The native methods through which a generator is copied, pickled or restored.
+STATE_METHODS = {"getstate", "setstate"}
 # The native functions that read a file or folder, and those that only read its metadata.
 FILE_READS = {"open", "open_code", "listdir", "scandir"}
 FILE_LOOKUPS = {"stat", "lstat", "access"}
@@ -48,7 +51,7 @@ LIBRARY_FOLDERS = (*imports.KIT, f"{imports.PROJECT}.venv/", f"{imports.PROJECT}
 SEARCHES = ("importlib.metadata", "importlib_metadata", imports.__name__, unsupported.__name__)
 # The unqualified names of all functions that `Snapshot._observe` looks for.
 OBSERVED = {"seed", "_getpid", "__getitem__", "__setitem__", "__iter__", "_read_all_variables"}
-OBSERVED |= VARYING | FILE_READS | FILE_LOOKUPS
+OBSERVED |= VARYING | STATE_METHODS | FILE_READS | FILE_LOOKUPS
 
 
 def _read_all_variables() -> None:
@@ -202,6 +205,8 @@ class Snapshot:
         self._handlers: dict[str, Any] = {}
         self._generators = weakref.WeakSet([SHARED_GENERATOR])
         self._unseeded: list[random.Random] = []
+        # The states that were read from unseeded generators: the state's hash, and its source.
+        self._states: dict[int, weakref.ref[random.Random]] = {}
         self._plan = preload.read_plan()
         self._order = None if self._plan else ImportOrder()
         self._varies = self._plan is not None
@@ -331,6 +336,8 @@ class Snapshot:
             self._note(frame, self._reading_clock)
             if self._order:
                 self._order.note_clock()
+        elif event == "c_return" and called.__name__ in STATE_METHODS:
+            self._note_state(frame, called)
         elif event == "c_return":
             self._note_file(frame, called)
 
@@ -375,6 +382,25 @@ class Snapshot:
         # An explicit seed is meant to repeat, but componentize-py reseeds the shared generator.
         self._generators.discard(generator)
         if generator is SHARED_GENERATOR:
+            self._note(frame)
+
+    def _note_state(self, frame: FrameType, called: Any) -> None:
+        """Notes that a generator's state was read or set. A restored generator counts as unseeded
+        only if its state came from an unseeded generator."""
+        generator = getattr(called, "__self__", None)
+        if not isinstance(generator, random.Random):
+            return
+        state = hash(_random.Random.getstate(generator))
+        if called.__name__ == "getstate":
+            if generator in self._generators:
+                self._states[state] = weakref.ref(generator)
+                self._note(frame)
+        elif source := self._states.get(state):
+            self._generators.add(generator)
+            # Once an instance has reseeded both, a copy no longer matches its source.
+            self._note(frame, None if source() is generator else self._drawing)
+        else:
+            self._generators.discard(generator)
             self._note(frame)
 
     def _note_assignment(self, frame: FrameType) -> None:
