@@ -143,7 +143,8 @@ fn a_second_resend_of_a_dead_letter_warns() {
     let (_home, host) = with_queues();
     let id = dead_letter(&host, "q", "late", b"x");
     for is_warned in [false, true] {
-        let (code, _, talk) = oncue(&host, &["message", "resend", "oncue.dead-letter", &id]);
+        let resend = ["--quiet", "message", "resend", "oncue.dead-letter", &id];
+        let (code, _, talk) = oncue(&host, &resend);
         assert_eq!((code, talk.contains("already resent")), (0, is_warned));
     }
 }

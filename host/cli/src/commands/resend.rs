@@ -259,8 +259,8 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     }
     let record = before.and_then(|it| it.dead_letter);
     if record.is_some_and(|it| it.resent) && answer["repeated"] != true {
-        context.screen.say(&format!(
-            "warning: dead letter {id} was already resent, so it may now be handled twice. To see \
+        context.screen.warn_incomplete(&format!(
+            "dead letter {id} was already resent, so it may now be handled twice. To see \
              its copies, run: oncue message lineage {id}"
         ));
     }
