@@ -25,10 +25,24 @@ impl Scene {
 
         self.paris
             .says("channel reset berlin --set-aside --yes", 0, "");
-        assert_eq!(self.paris.depth(DEAD_LETTERS), orders as u64);
-        self.paris
-            .post(&format!("/v1/queues/{DEAD_LETTERS}/clear"), &[])
-            .expect(200);
+        // The orders that were put after the restore are set aside too, with another detail.
+        let letters = self
+            .paris
+            .get(&format!("/v1/queues/{DEAD_LETTERS}/messages?max=100"));
+        let letters = letters.expect(200).json();
+        let letters = letters["messages"].as_array().unwrap();
+        let is_restored = |it: &&Value| {
+            let detail = it["dead-letter"]["detail"].as_str().unwrap();
+            !detail.contains("repeats earlier work")
+        };
+        let restored = Vec::from_iter(letters.iter().filter(is_restored));
+        assert_eq!((restored.len(), letters.len()), (orders, orders + 4));
+        for letter in restored {
+            let id = letter["id"].as_str().unwrap();
+            self.paris
+                .says(&format!("message remove {DEAD_LETTERS} {id} --yes"), 0, "");
+        }
+        self.paris.says("dlq redrive --all", 0, "");
     }
 
     /// Restores the receiver from a backup. The channel must report the later batches as lost.
