@@ -85,8 +85,8 @@ fn is_flagged(properties: &[(String, String)]) -> bool {
     properties.iter().any(|(name, _)| name == RESTORED)
 }
 
-/// Gives `header` the property [`RESTORED`] if it is among `sent`, the properties with which another
-/// queue manager sent the message. Building a put drops the property, because clients may not set it.
+/// Gives `header` the property [`RESTORED`] if another queue manager sent it among the properties
+/// `sent`. Building a put drops that property, because clients may not set it.
 pub(crate) fn accept_flag(sent: &[(String, String)], header: &mut Header) {
     if is_flagged(sent) {
         add_flag(&mut header.properties, RESTORED);

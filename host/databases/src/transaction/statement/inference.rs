@@ -2,9 +2,9 @@
 //!
 //! PostgreSQL infers `text` wherever several types fit. `$1 <= $2` then compares 1000 and 500
 //! alphabetically, and `doc ->> $1` treats an index as a key. Elsewhere it infers the other
-//! operand's type, so `due < $1` drops a timestamp's time of day. The inferred types arrive with the
-//! statement's result, so the check costs no round trip. The caller must abort the transaction if
-//! the check fails, because the statement has already run.
+//! operand's type, so `due < $1` drops a timestamp's time of day. The inferred types arrive with
+//! the statement's result, so the check costs no round trip. The caller must abort the transaction
+//! if the check fails, because the statement has already run.
 
 use oncue_core::sql::{Scalar, SqlError, Value};
 

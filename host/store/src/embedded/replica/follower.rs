@@ -291,9 +291,9 @@ impl Follower {
             && (member.host_state.lock().declared_loss).observe(lease, member.nonce())
         {
             tracing::warn!(
-                "another host is using the store, so --accept-loss declares no new loss of commits. \
-                 If the database has lost commits that no host has reported, stop all hosts, and \
-                 start one of them with the flag"
+                "another host is using the store, so --accept-loss declares no new loss of \
+                 commits. If the database has lost commits that no host has reported, stop all \
+                 hosts, and start one of them with the flag"
             );
         }
         if lease.epoch == 0 && state.base.is_none() && state.is_base_begun {
