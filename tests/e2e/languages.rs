@@ -14,6 +14,7 @@ pub mod project;
 mod python_errors;
 mod python_imports;
 mod python_locales;
+mod python_preload;
 mod python_tls;
 mod redirects;
 mod replay;
