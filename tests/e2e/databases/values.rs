@@ -182,10 +182,19 @@ fn only_strings_are_read_as_text(scene: &Scene) {
 fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
     let run = |sql: &str, value: &str| scene.try_step(json!({ "sql": sql, "parameters": [value] }));
     let (large, noon) = ("integer:9007199254740993", "timestamp:2026-01-31T12:00:00");
+    let reused = "SELECT $1 * interval '1 day' > '1 hour' AND 0.3 + $1 - 1 = 0.3";
     for (sql, value, cast) in [
         ("SELECT 1000 / $1 > 333", "numeric:3", "$1::numeric"),
         ("SELECT round($1) = 3", "numeric:2.5", "$1::numeric"),
         ("SELECT abs($1) > 9007199254740992", large, "$1::bigint"),
+        (
+            "SELECT 0.3 + ABS( $1) - 1 = 0.3",
+            "integer:1",
+            "$1::integer",
+        ),
+        ("SELECT 0.3 + (@ $1) - 1 = 0.3", "integer:1", "$1::integer"),
+        ("SELECT 0.3 + (+$1) - 1 = 0.3", "integer:1", "$1::integer"),
+        (reused, "integer:1", "$1::integer"),
         ("SELECT date '2026-01-31' < $1", noon, "$1::timestamp"),
     ] {
         let report = run(sql, value);
@@ -200,6 +209,8 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
     assert_eq!(run("SELECT now() + $1", "integer:30")["error"], "42804");
     for (sql, value) in [
         ("SELECT $1 * interval '1 day' = '2 days'", "integer:2"),
+        ("SELECT 0.5::float8 + $1 = 2.5", "integer:2"),
+        ("SELECT abs($1::float8) = $1", "integer:2"),
         (
             "SELECT date '2026-01-31' = $1",
             "timestamptz:2026-01-31T00:00:00+01:00",

@@ -192,7 +192,8 @@ impl OpenTransaction {
         }
         let host_bytes = if is_checked { FLOAT_DIGITS_BYTES } else { 0 };
         let mut reply = self.exchange(earlier, host_bytes).await?;
-        if let Some(error) = inference::find_mismatch(parameters, &reply.parameter_types) {
+        if let Some(error) = inference::find_mismatch(statement, parameters, &reply.parameter_types)
+        {
             self.abort_on_server().await?;
             self.aborted_by = Some(error.to_string());
             return Err(error.into());

@@ -40,11 +40,11 @@ pub(super) fn needs_check(values: &[Value]) -> bool {
 
 /// Returns an error for the first value that was read as the wrong type. `inferred` holds the type
 /// OID of each parameter.
-pub(super) fn find_mismatch(values: &[Value], inferred: &[u32]) -> Option<SqlError> {
+pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Option<SqlError> {
     let mut parameters = values.iter().zip(inferred).enumerate();
     parameters.find_map(|(at, (value, &type_oid))| {
         let number = at + 1;
-        if let Some((cast, read_as)) = narrowed(value, type_oid) {
+        if let Some((cast, read_as)) = narrowed(value, type_oid, || spreads_type(sql, number)) {
             let message = format!(
                 "parameter ${number} is a value of type {cast}, but PostgreSQL reads it as \
                  {read_as} in this statement, which can change the result; write ${number}::{cast}"
@@ -65,8 +65,12 @@ pub(super) fn find_mismatch(values: &[Value], inferred: &[u32]) -> Option<SqlErr
 }
 
 /// Returns the type of `value` and the name of the inferred type, if that type loses precision or
-/// gives the value a unit.
-fn narrowed(value: &Value, inferred: u32) -> Option<(String, &'static str)> {
+/// gives the value a unit. `spreads` returns whether that type can spread to other operands.
+fn narrowed(
+    value: &Value,
+    inferred: u32,
+    spreads: impl Fn() -> bool,
+) -> Option<(String, &'static str)> {
     let (read_as, _) = NARROW_TYPES
         .iter()
         .find(|(_, ids)| ids.contains(&inferred))?;
@@ -74,8 +78,51 @@ fn narrowed(value: &Value, inferred: u32) -> Option<(String, &'static str)> {
         Value::Single(scalar) => (std::slice::from_ref(scalar), ""),
         Value::Array(items) => (&items[..], "[]"),
     };
-    let misread = scalars.iter().find(|it| is_misread(it, read_as))?;
+    let is_float = matches!(*read_as, "real" | "float8");
+    let misread = scalars.iter().find(|it| {
+        is_misread(it, read_as) || (is_float && matches!(it, Scalar::Integer(_)) && spreads())
+    })?;
     Some((format!("{}{suffix}", sql_type(misread)?), read_as))
+}
+
+/// Returns whether reading the parameter `number` as a float can make an expression inexact that
+/// would be exact with an integer literal.
+///
+/// That is so for `abs`, `@` and the prefix `+`. PostgreSQL has them for integers, but prefers the
+/// float variants. It is also so if the parameter is used again, because its first use fixes its
+/// type. A cast at the first use shows which type the author wants.
+fn spreads_type(sql: &str, number: usize) -> bool {
+    let placeholder = format!("${number}");
+    let mut uses = sql.match_indices(&placeholder).filter_map(|(at, _)| {
+        let (before, after) = (&sql[..at], &sql[at + placeholder.len()..]);
+        (!after.starts_with(|it: char| it.is_ascii_digit())).then_some((before, after))
+    });
+    let Some((before, after)) = uses.next() else {
+        return false;
+    };
+    let is_cast = |text: &str| {
+        let text = text.trim_start_matches(|it: char| it.is_whitespace() || it == ')');
+        text.starts_with("::")
+            || text
+                .get(..3)
+                .is_some_and(|it| it.eq_ignore_ascii_case("as "))
+    };
+    let (before, is_cast) = (before.to_ascii_lowercase(), is_cast(after));
+    let opening = |it: char| it.is_whitespace() || it == '(';
+    let operator = before.trim_end_matches(opening);
+    let is_prefix_plus = operator.strip_suffix('+').is_some_and(|left| {
+        left.trim_end()
+            .ends_with(['(', ',', '=', '<', '>', '+', '-', '*', '/'])
+    });
+    let is_abs = operator
+        .strip_suffix("abs")
+        .is_some_and(|left| !left.ends_with(|it: char| it.is_alphanumeric() || it == '_'));
+    let is_alone = after.trim_start().starts_with(')');
+    let is_absolute =
+        (is_abs && is_alone) || (operator.ends_with('@') && !operator.ends_with("<@"));
+    // A cast after the closing parenthesis applies to the function's result.
+    let is_own_cast = after.trim_start().starts_with("::");
+    ((is_absolute || is_prefix_plus) && !is_own_cast) || (!is_cast && uses.next().is_some())
 }
 
 /// Returns whether reading `scalar` as the type `read_as` can silently change a result.
