@@ -147,6 +147,8 @@ fn a_second_resend_of_a_dead_letter_warns() {
         let (code, _, talk) = oncue(&host, &resend);
         assert_eq!((code, talk.contains("already resent")), (0, is_warned));
     }
+    let resend = ["-o", "json", "message", "resend", "oncue.dead-letter", &id];
+    assert!(oncue(&host, &resend).1.contains("already-resent"));
 }
 
 #[test]

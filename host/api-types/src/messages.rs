@@ -255,6 +255,10 @@ api_types! {
         pub queue: String,
         /// Whether an earlier put with the same idempotency key had already created the copy.
         pub repeated: bool,
+        /// True if the original is a dead letter that had already been resent, so that it now has
+        /// several copies. Absent otherwise.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub already_resent: Option<bool>,
     }
 
     /// The result of extending a lease.

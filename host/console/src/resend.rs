@@ -7,8 +7,7 @@ use oncue_core::amqp::{is_compression, text_properties};
 use oncue_core::code::Code;
 use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::PutAnswer;
-use oncue_manager::api::{Edit, resend_target};
+use oncue_manager::api::{Edit, Resend, resend_target};
 use oncue_server::web::{IdPath, Problem, QueuePath, parse};
 use oncue_service::run_blocking;
 
@@ -139,14 +138,15 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
     let error = match send_form(&it, id).await {
         Ok((to, copy, _)) if form.get("remove").is_some() => {
             let notice = format!(
-                "The copy {id} was put to \"{to}\", and the original was removed.",
-                id = copy.id
+                "The copy {id} was put to \"{to}\", and the original was removed.{also}",
+                id = copy.put.id,
+                also = earlier_copy(copy)
             );
             return Ok(back(viewer, &format!("/queues/{queue}"), Ok(notice)));
         }
         Ok((to, copy, is_dead_letter)) => {
-            let put = format!("The copy {} was put to \"{}\"", copy.id, to);
-            let notice = if copy.repeated {
+            let put = format!("The copy {} was put to \"{}\"", copy.put.id, to);
+            let notice = if copy.put.repeated {
                 format!(
                     "No new copy was sent, because this form was already submitted. {put} at \
                     that time. To send another copy, open \"Edit and send again\" once more."
@@ -168,7 +168,7 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
             return Ok(back(
                 viewer,
                 &format!("/queues/{queue}/messages/{id}"),
-                Ok(notice),
+                Ok(notice + earlier_copy(copy)),
             ));
         }
         Err(error) => error,
@@ -194,9 +194,17 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
     Ok(not_done(response, &error))
 }
 
+/// Returns a sentence to append to the notice if the original had already been resent.
+fn earlier_copy(copy: Resend) -> &'static str {
+    match copy.is_additional {
+        true => " The original had already been resent, so it may now be handled twice.",
+        false => "",
+    }
+}
+
 /// Sends the edited copy of message `id` that the resend form describes. Returns the copy's queue,
 /// the put's result, and whether the original is a dead letter.
-async fn send_form(it: &OnQueue, id: MessageId) -> Result<(QueueName, PutAnswer, bool), PageError> {
+async fn send_form(it: &OnQueue, id: MessageId) -> Result<(QueueName, Resend, bool), PageError> {
     let (message, text) = original(&it.viewer, &it.queue, id).await?;
     let form = it.form.clone();
     let is_dead_letter = message.dead_letter.is_some();

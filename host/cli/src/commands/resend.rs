@@ -195,8 +195,8 @@ fn warn_of_order(context: &Context, original: Option<&MessageJson>) {
 fn warn_of_headers(context: &Context, args: &ResendArgs, original: &MessageJson, is_edited: bool) {
     let has_expired = original.dead_letter.as_ref().is_some_and(|it| it.expired);
     if has_expired {
-        let warning = "warning: the original has expired, but its copy can still be handled";
-        context.screen.say(warning);
+        let warning = "the original has expired, but its copy can still be handled";
+        context.screen.warn_incomplete(warning);
     } else if original.expires.is_some() && args.fields.expiry.is_none() {
         context.screen.say(
             "warning: the copy does not inherit the original's expiry time, so it can be handled \
@@ -257,8 +257,9 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
             warn_of_headers(context, args, original, is_edited);
         }
     }
-    let record = before.and_then(|it| it.dead_letter);
-    if record.is_some_and(|it| it.resent) && answer["repeated"] != true {
+    // An older host does not report an earlier resend.
+    let was_marked = before.is_some_and(|it| it.dead_letter.is_some_and(|it| it.resent));
+    if answer["already-resent"] == true || (was_marked && answer["repeated"] != true) {
         context.screen.warn_incomplete(&format!(
             "dead letter {id} was already resent, so it may now be handled twice. To see \
              its copies, run: oncue message lineage {id}"

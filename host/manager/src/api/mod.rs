@@ -79,7 +79,7 @@ pub use queues::QueueFlow;
 pub use receiver::Receiver;
 pub use redactor::Redactor;
 pub use repeatable::Repeatable;
-pub use resend::{Edit, OriginalAction, resend_target};
+pub use resend::{Edit, OriginalAction, Resend, resend_target};
 pub use search::{Search, SearchPage};
 pub use state::NewValue;
 pub use tasks::{MAX_TASKS, TaskFilter};

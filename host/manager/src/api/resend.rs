@@ -55,6 +55,15 @@ impl Edit {
     }
 }
 
+/// The result of a resend.
+#[derive(Clone, Copy, Debug)]
+pub struct Resend {
+    /// The result of putting the copy.
+    pub put: PutAnswer,
+    /// Whether this copy is an additional one, because the original was already marked as resent.
+    pub is_additional: bool,
+}
+
 /// What to do with the original message when an operator resends a copy of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OriginalAction {
@@ -272,13 +281,16 @@ impl Messages<'_> {
         copy: PutRequest,
         action: OriginalAction,
         putter: Option<String>,
-    ) -> Result<PutAnswer, ApiError> {
+    ) -> Result<Resend, ApiError> {
         let (id, remove) = (original.header.id, action == OriginalAction::Remove);
         let mut held = ClaimedMessages::new(self.handle);
         let (mut settle, mut mark_deletion) = (None, None);
+        let mut was_marked = is_marked(original);
         if remove || (action == OriginalAction::Mark && original.dead_letter.is_some()) {
             self.check_not_awaited(queue, original, &copy)?;
             let taken = self.claim_original(&mut held, queue, id)?;
+            // Another resend may have committed since `original` was read.
+            was_marked = is_marked(&taken);
             self.check_key_is_own(&taken, &copy)?;
             if remove {
                 mark_deletion = deletion_if_marked(&*self.shared.store, id)?;
@@ -319,7 +331,10 @@ impl Messages<'_> {
             note(EventKind::Removed);
             self.shared.settled(queue, [id.sequence]);
         }
-        Ok(answer)
+        Ok(Resend {
+            put: answer,
+            is_additional: was_marked && !answer.repeated,
+        })
     }
 
     /// Fails if replacing `original` with `copy` would leave a handler without the reply to its
@@ -354,11 +369,10 @@ impl Messages<'_> {
     /// Removing or marking the original could then lose the message.
     fn check_key_is_own(self, original: &Message, copy: &PutRequest) -> Result<(), ApiError> {
         let queue = self.shared.localized(&copy.queue);
-        let is_marked = original.dead_letter.as_ref().is_some_and(|it| it.resent);
         let Some(key) = copy.options.idempotency_key.as_deref() else {
             return Ok(());
         };
-        if is_marked
+        if is_marked(original)
             || self.shared.queue_state(&queue).is_none()
             || (self.shared.store.key(&queue, key, self.shared.now())?).is_none()
         {
@@ -416,6 +430,10 @@ impl Messages<'_> {
         held.places.push((queue.clone(), id.sequence));
         Ok(taken)
     }
+}
+
+fn is_marked(message: &Message) -> bool {
+    message.dead_letter.as_ref().is_some_and(|it| it.resent)
 }
 
 /// Returns the store operation that marks a dead letter as resent while keeping it on `queue`.

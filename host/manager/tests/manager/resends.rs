@@ -1,6 +1,6 @@
-//! Resending a message that is not due yet.
+//! Resending a message that is not due yet, or that has just been resent.
 
-use oncue_manager::api::Edit;
+use oncue_manager::api::{Edit, OriginalAction};
 use oncue_manager::contract::port::PutOptions;
 
 use crate::channels::{DEAD, Site};
@@ -40,5 +40,24 @@ fn a_resend_of_a_delayed_message_must_choose_a_delay() {
         assert_eq!(is_resendable(&mut paris, "to.berlin"), delay.is_none());
         paris.send_to(&mut berlin);
         assert_eq!(is_resendable(&mut berlin, DEAD), delay.is_none());
+    }
+}
+
+#[test]
+fn the_second_of_two_simultaneous_resends_reports_the_first() {
+    let (mut paris, mut berlin) = pair();
+    paris.rig.put("missing@berlin", "m");
+    paris.send_to(&mut berlin);
+    let (handle, dead) = (berlin.rig.handle.clone(), name(DEAD));
+    let original = berlin.rig.browse(DEAD).remove(0).message;
+    for is_second in [false, true] {
+        let edit = Edit {
+            to: Some(name("orders")),
+            ..Edit::default()
+        };
+        let (messages, mark) = (handle.messages(), OriginalAction::Mark);
+        let copy = messages.copy_of(&dead, &original, edit).unwrap();
+        let resend = messages.resend(&dead, &original, copy, mark, None);
+        assert_eq!(berlin.rig.ask(resend).unwrap().is_additional, is_second);
     }
 }

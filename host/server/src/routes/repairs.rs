@@ -93,9 +93,10 @@ async fn resend_message(
     edit.remove = remove;
     let (to, answer) = session.messages().resend(&queue, id, edit).await?;
     let resent = Resent {
-        id: answer.id.to_string(),
+        id: answer.put.id.to_string(),
         queue: to.to_string(),
-        repeated: answer.repeated,
+        repeated: answer.put.repeated,
+        already_resent: answer.is_additional.then_some(true),
     };
     let status = if resent.repeated {
         StatusCode::OK

@@ -14,7 +14,7 @@ use oncue_core::message::{Body, DeadLetterReason, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::PutAnswer;
 use oncue_manager::api::{
-    Browsed, Edit, Lineage, MessageState, Repeatable, Search, SearchPage, resend_target,
+    Browsed, Edit, Lineage, MessageState, Repeatable, Resend, Search, SearchPage, resend_target,
 };
 use oncue_manager::contract::failures::LastFailure;
 use oncue_manager::contract::port::PutRequest;
@@ -338,10 +338,10 @@ impl Messages<'_> {
         queue: &QueueName,
         id: MessageId,
         edit: Edit,
-    ) -> Result<(QueueName, PutAnswer)> {
+    ) -> Result<(QueueName, Resend)> {
         let (subject, work) = (OnMessage(queue, id), self.put_copy(queue, id, edit));
         self.perform_with(ResendMessage, subject, work, |(to, answer), entry| {
-            entry.copy = Some(format!("{to}/{}", answer.id));
+            entry.copy = Some(format!("{to}/{}", answer.put.id));
         })
         .await
     }
@@ -428,7 +428,7 @@ impl Messages<'_> {
         queue: &QueueName,
         id: MessageId,
         mut edit: Edit,
-    ) -> Result<(QueueName, PutAnswer)> {
+    ) -> Result<(QueueName, Resend)> {
         if edit.remove {
             self.require(Right::Operate, queue)?;
         }

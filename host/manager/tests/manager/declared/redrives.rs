@@ -351,7 +351,7 @@ fn resend_first(rig: &mut Rig, from: &str, action: OriginalAction) -> Result<boo
             .messages()
             .resend(&queue, &original, copy, action, None),
     );
-    result.map(|it| it.repeated).map_err(|error| error.code)
+    result.map(|it| it.put.repeated).map_err(|error| error.code)
 }
 
 #[test]
