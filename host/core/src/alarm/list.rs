@@ -313,6 +313,12 @@ alarms! {
          attempt, without timestamps or random values. To get a new reply later, put a delayed \
          copy of the message instead of deferring it. This alarm clears an hour after the last \
          such request";
+    /// Within the last hour, a channel has sent messages that may duplicate ones that it had sent
+    /// before a restore or a repair.
+    ChannelDuplicates = "channel-duplicates",
+        "at the receiving queue manager, check the messages that have arrived since the reset for \
+         duplicates, which have new ids. Keep checking until every restored message has been \
+         handled here, including the delayed ones. This alarm clears after an hour";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -385,6 +391,7 @@ impl Alarm {
             | Self::RestartLoop
             | Self::RolloutStalled
             | Self::RequestInDoubt
+            | Self::ChannelDuplicates
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

@@ -135,6 +135,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "restart-loop",
             "rollout-stalled",
             "request-in-doubt",
+            "channel-duplicates",
         ]
     );
     for alarm in Alarm::ALL {

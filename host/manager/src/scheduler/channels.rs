@@ -38,11 +38,10 @@ pub(super) const CHANNEL_ROW: &str = "channel/";
 /// restart of the receiver.
 const RETRY_GRACE: Millis = 60_000;
 
-/// How long the alarm stays raised after a remote queue manager dead-letters a message sent from
-/// here, in milliseconds.
+/// How long an alarm about sent messages stays raised, in milliseconds.
 ///
 /// A timeout is needed because the remote manager does not report when the problem is fixed.
-const DEAD_LETTER_NOTICE: Millis = 3_600_000;
+const NOTICE: Millis = 3_600_000;
 
 const NO_CHANNEL: ChannelFacts = ChannelFacts {
     hold: Some(HoldReason::NoChannel),
@@ -206,43 +205,52 @@ impl ChannelTable {
     ///
     /// The scheduler's regular check would miss them, because it skips empty queues.
     pub(super) fn sweep(&self, cx: &mut Context) {
-        let mut with_dead_letters = Vec::new();
+        let mut with_notices = Vec::new();
         for (queue, channel) in &self.by_queue {
             if channel.facts().is_owed {
                 cx.ready.push(queue);
             }
-            if channel.status.lock().progress.last_dead_letter.is_some() {
-                with_dead_letters.push(queue.clone());
+            let progress = &channel.status.lock().progress;
+            if progress.last_dead_letter.or(progress.last_repeat).is_some() {
+                with_notices.push(queue.clone());
             }
         }
-        for queue in with_dead_letters {
-            self.check_remote_dead_letters(cx, &queue, cx.shared.now());
+        for queue in with_notices {
+            self.check_notices(cx, &queue, cx.shared.now());
         }
     }
 
-    /// Raises an alarm if the remote queue manager recently dead-lettered messages sent from
-    /// `queue`, and clears the alarm otherwise.
-    pub(super) fn check_remote_dead_letters(
-        &self,
-        cx: &mut Context,
-        queue: &QueueName,
-        now: Timestamp,
-    ) {
-        let text = self.by_queue.get(queue).and_then(|channel| {
-            let status = channel.status.lock();
-            let latest = status.progress.last_dead_letter?;
-            (now.since(latest) < DEAD_LETTER_NOTICE).then(|| {
+    /// Raises or clears the alarms about messages that were recently sent from `queue`: those that
+    /// the remote queue manager dead-lettered, and those that may be duplicates.
+    pub(super) fn check_notices(&self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
+        let (mut dead_letters, mut duplicates) = (None, None);
+        if let Some(channel) = self.by_queue.get(queue) {
+            let (peer, progress) = (&channel.name, &channel.status.lock().progress);
+            let is_recent = |it: Option<Timestamp>| it.is_some_and(|it| now.since(it) < NOTICE);
+            dead_letters = is_recent(progress.last_dead_letter).then(|| {
                 format!(
                     "queue manager \"{peer}\" could not deliver some messages sent from here. It \
-                     dead-lettered them ({dead_letters} in total, the latest within the last \
+                     dead-lettered them ({total} in total, the latest within the last \
                      hour). Check the dead letters on \"{peer}\"",
-                    peer = channel.name,
-                    dead_letters = number_of(status.progress.dead_letters, "dead letter")
+                    total = number_of(progress.dead_letters, "dead letter")
                 )
-            })
-        });
+            });
+            duplicates = is_recent(progress.last_repeat).then(|| {
+                format!(
+                    "queue manager \"{peer}\" may have received duplicates from here. After a \
+                     restore or a repair, handlers, consumers, schedules and redrives can repeat \
+                     messages that were already delivered, and neither end can identify them"
+                )
+            });
+        }
         let subject = Subject::Queue(queue.clone());
-        cx.set_alarm(subject, Alarm::ChannelDeadLetters, text, now);
+        cx.set_alarm(
+            subject.clone(),
+            Alarm::ChannelDeadLetters,
+            dead_letters,
+            now,
+        );
+        cx.set_alarm(subject, Alarm::ChannelDuplicates, duplicates, now);
     }
 
     pub(super) fn check_alarms(&self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
@@ -269,7 +277,7 @@ impl ChannelTable {
         drop(status);
         cx.set_queue_alarm(queue, Alarm::ChannelStopped, stopped, now);
         cx.set_queue_alarm(queue, Alarm::ChannelRetrying, retrying, now);
-        self.check_remote_dead_letters(cx, queue, now);
+        self.check_notices(cx, queue, now);
     }
 
     /// Returns whether the queue's channel is retrying after a failure.

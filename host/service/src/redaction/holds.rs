@@ -92,6 +92,7 @@ const OPEN_ALARMS: &[&str] = &[
     "alarms-undelivered",
     "schedule-stopped",
     "channel-dead-letters",
+    "channel-duplicates",
     "home-disputed",
     "share-full",
     "repeated-returns",

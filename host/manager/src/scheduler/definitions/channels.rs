@@ -116,7 +116,7 @@ impl Manager {
             manager.shared.channels.by_name.write().remove(&name);
             manager.channels.by_queue.remove(&queue);
             let channels = &manager.channels;
-            channels.check_remote_dead_letters(&mut manager.cx, &queue, now);
+            channels.check_notices(&mut manager.cx, &queue, now);
             manager.cx.announce("channel", name.as_str(), now);
         }))
     }

@@ -53,6 +53,7 @@ impl Sender<'_> {
                 if choice == ResetChoice::SetAside {
                     set_aside = self.set_doubtful_aside(&mut held, &stop).await?;
                 }
+                progress.may_repeat |= self.doubts_backlog(&stop);
                 if let Some(theirs) = &stop.seen {
                     progress.accept(self.channel.origin(), theirs);
                 } else if self.channel.awaits_reset()

@@ -127,6 +127,39 @@ fn a_reset_sets_aside_what_a_handler_has_put_since_the_restore() {
 }
 
 #[test]
+fn output_after_a_restored_senders_reset_raises_an_alarm() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    paris.stop();
+    paris.reset(SetAside);
+    paris.order("two", &mut berlin);
+    assert!(!warns_of_duplicates(&mut paris, 1_000));
+
+    paris.rig.put("orders@berlin", "old");
+    let mut again = restored(&paris);
+    again.send_to(&mut berlin);
+    assert_eq!(again.reset(SetAside), 1);
+    let mut again = again.restart();
+    again.send_to(&mut berlin);
+    assert!(!warns_of_duplicates(&mut again, 1_000));
+    again.order("repeated", &mut berlin);
+    let mut again = again.restart();
+    assert!(warns_of_duplicates(&mut again, 1_000));
+    assert!(!warns_of_duplicates(&mut again, 3_600_000));
+    again.order("new", &mut berlin);
+    assert!(!warns_of_duplicates(&mut again, 1_000));
+    assert_eq!(again.redrive(), 1);
+    again.send_to(&mut berlin);
+    assert!(warns_of_duplicates(&mut again, 1_000));
+}
+
+/// Lets `millis` pass, and returns whether the alarm `channel-duplicates` is raised.
+fn warns_of_duplicates(site: &mut Site, millis: u64) -> bool {
+    site.rig.advance(millis);
+    site.rig.alarm("channel-duplicates").is_some()
+}
+
+#[test]
 fn a_reset_sets_nothing_aside_while_a_possible_duplicate_is_leased() {
     let (mut paris, mut berlin) = pair();
     paris.order("one", &mut berlin);
