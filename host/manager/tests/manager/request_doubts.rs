@@ -1,7 +1,9 @@
 //! The alarm `request-in-doubt` after a deferral, an expiry or a repair.
 
 use oncue_core::outcome::{CallEnd, Failure};
+use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_manager::contract::port::PutOptions;
+use oncue_store::Store as _;
 
 use crate::requests::{asks, serve, slots, two};
 use crate::rig::Rig;
@@ -81,4 +83,22 @@ fn a_first_request_is_in_doubt_if_its_message_predates_a_repair() {
         let alarm = rig.alarm("request-in-doubt");
         assert_eq!(alarm.is_some(), is_old);
     }
+}
+
+#[test]
+fn a_report_after_a_loss_raises_the_alarm_again_if_no_checkpoint_has_it() {
+    let rig = two(slots(2));
+    let report = StateWrite {
+        namespace: "oncue/manager".to_owned(),
+        key: "lost-marks/ask".to_owned(),
+        value: Some(rig.manager.now().0.to_string().into()),
+    };
+    let unit = Unit {
+        writes: vec![report],
+        ..Unit::default()
+    };
+    rig.memory.commit(unit).wait().unwrap();
+    let mut rig = rig.reopen(slots(2), Vec::new());
+    rig.advance(2_000);
+    assert!(rig.alarm("request-in-doubt").is_some());
 }

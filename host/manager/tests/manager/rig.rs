@@ -12,7 +12,7 @@ use std::time::Duration;
 use oncue_core::definition::Style;
 use oncue_core::outcome::CallEnd;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Put, Unit};
+use oncue_core::unit_of_work::Unit;
 use oncue_manager::api::{Browsed, TaskFilter};
 use oncue_manager::contract::plugin::{PluginState, PluginUpdate};
 use oncue_manager::contract::port::{GetOptions, Got, PutOptions, PutRequest};
@@ -27,7 +27,8 @@ use oncue_store::memory::MemoryStore;
 use parking_lot::Mutex;
 
 use crate::values::{
-    Pairs, name, process_name, process_patch, queue_patch, ready, report, request, text, update,
+    Pairs, name, process_name, process_patch, queue_patch, ready, report, request, stored_put,
+    text, update,
 };
 
 /// Started tasks wait here until the test runs them.
@@ -337,15 +338,7 @@ impl Rig {
         let mut header = self.browse("model").remove(0).message.header;
         header.id = self.memory.next_id();
         header.id.origin ^= u32::from(is_old);
-        let put = Put {
-            queue: name(queue),
-            header,
-            body: body.to_owned().into(),
-            due: None,
-            dead_letter: None,
-            key: None,
-            max_depth: None,
-        };
+        let put = stored_put(queue, header, body);
         let unit = Unit {
             puts: vec![put],
             ..Unit::default()

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::definition::Style;
 use oncue_core::definition::{ProcessPatch, QueuePatch};
+use oncue_core::message::Header;
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
+use oncue_core::unit_of_work::Put;
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_manager::contract::task::{CallReport, ComponentVersion, Delivered};
@@ -134,4 +136,17 @@ pub(crate) fn on_disk() -> (tempfile::TempDir, Arc<EmbeddedStore>) {
     };
     let store = Arc::new(EmbeddedStore::open(home.path(), options).expect("a store"));
     (home, store)
+}
+
+/// Returns a put for the store itself, which keeps the id in `header`.
+pub(crate) fn stored_put(queue: &str, header: Header, body: &str) -> Put {
+    Put {
+        queue: name(queue),
+        header,
+        body: body.to_owned().into(),
+        due: None,
+        dead_letter: None,
+        key: None,
+        max_depth: None,
+    }
 }

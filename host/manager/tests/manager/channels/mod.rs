@@ -9,6 +9,7 @@ mod names;
 mod pending;
 mod redrives;
 mod refusals;
+mod restored_senders;
 mod set_aside;
 mod shortages;
 mod targets;

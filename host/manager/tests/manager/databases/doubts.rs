@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use oncue_core::message::Header;
 use oncue_core::outcome::CallEnd;
-use oncue_core::unit_of_work::{Put, Unit};
+use oncue_core::unit_of_work::Unit;
 use oncue_manager::api::{DeadLetterFilter, Edit};
 use oncue_manager::contract::database::simulated::CommitFault;
 use oncue_manager::contract::port::PutOptions;
@@ -15,7 +15,7 @@ use oncue_store::Store;
 use pollster::block_on;
 
 use super::{Bank, DEAD, GRANTS, LEDGER, Teller, ledger, query};
-use crate::values::{name, plain, request};
+use crate::values::{name, plain, request, stored_put};
 
 /// Returns a restarted bank whose database is down, and has committed the payment `a`.
 fn crashed_after_the_commit(mut bank: Bank, options: PutOptions) -> Bank {
@@ -156,15 +156,7 @@ fn a_crash_makes_a_suspect_only_of_a_message_that_did_not_commit() {
 impl Bank {
     /// Brings a handled message back to `in`, as a restore or a repair would.
     pub(super) fn put_back(&self, header: Header) {
-        let put = Put {
-            queue: name("in"),
-            header,
-            body: "never handled again".into(),
-            due: None,
-            dead_letter: None,
-            key: None,
-            max_depth: None,
-        };
+        let put = stored_put("in", header, "never handled again");
         let unit = Unit {
             puts: vec![put],
             ..Unit::default()

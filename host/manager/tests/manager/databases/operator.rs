@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use oncue_core::message::{DeadLetter, DeadLetterReason};
-use oncue_core::unit_of_work::{Put, Unit};
+use oncue_core::unit_of_work::Unit;
 use oncue_manager::api::{DeadLetterFilter, Edit};
 use oncue_store::Store as _;
 use oncue_store::memory::MemoryStore;
 
 use super::doubts::crashed;
 use super::{Bank, DEAD, LEDGER};
-use crate::values::name;
+use crate::values::{name, stored_put};
 
 /// Returns a restored bank with one ordinary dead letter from before the restore.
 fn restored() -> Bank {
@@ -25,15 +25,8 @@ fn restored() -> Bank {
     bank.rig.define("in", &[]);
     let reason = DeadLetterReason::Rejected;
     let record = DeadLetter::of_channel(reason, name("in"), String::new(), header.put_time);
-    let put = Put {
-        queue: name(DEAD),
-        header,
-        body: "a".into(),
-        due: None,
-        dead_letter: Some(record),
-        key: None,
-        max_depth: None,
-    };
+    let mut put = stored_put(DEAD, header, "a");
+    put.dead_letter = Some(record);
     let unit = Unit {
         puts: vec![put],
         ..Unit::default()

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use oncue_core::declared::ArgumentValue::Text;
 use oncue_core::definition::DatabasePatch;
 use oncue_core::outcome::CallEnd;
-use oncue_core::unit_of_work::{Put, RecordChange, RecordKind, StateWrite, Unit};
+use oncue_core::unit_of_work::{RecordChange, RecordKind, StateWrite, Unit};
 use oncue_manager::api::DeadLetterFilter;
 use oncue_store::Store;
 use oncue_store::memory::MemoryStore;
 
 use super::{Bank, DEAD, GRANTS, LEDGER, ledger};
-use crate::values::{name, owned, plain};
+use crate::values::{name, owned, plain, stored_put};
 
 #[test]
 fn a_restored_message_gets_its_puts_from_the_inbox_without_a_call() {
@@ -22,15 +22,8 @@ fn a_restored_message_gets_its_puts_from_the_inbox_without_a_call() {
     let handle = bank.rig.handle.clone();
     (bank.rig.ask(handle.messages().clear(&name("out")))).unwrap();
     // The backup has only the second message of the first batch.
-    let puts = saved.iter().skip(1).map(|saved| Put {
-        queue: name("in"),
-        header: saved.message.header.clone(),
-        body: "never handled again".into(),
-        due: None,
-        dead_letter: None,
-        key: None,
-        max_depth: None,
-    });
+    let headers = saved.iter().skip(1).map(|it| it.message.header.clone());
+    let puts = headers.map(|it| stored_put("in", it, "never handled again"));
     let restore = Unit {
         puts: puts.collect(),
         ..Unit::default()
