@@ -3,6 +3,7 @@
 use super::database::Database;
 use super::hosts::{self, join};
 use crate::host::{Dirs, Host};
+use crate::wait::until;
 
 fn is_paused(host: &Host) -> bool {
     host.get("/v1/status").expect(200).json()["paused"] == true
@@ -23,6 +24,9 @@ fn the_paused_flag_applies_only_when_the_host_first_becomes_the_owner() {
     let home = Dirs::new();
     let b = join(&home, &url, "b", &["--store-lease", "60s", "--paused"]);
     assert!(!is_paused(&a));
+    until("the warning", || {
+        b.log().contains("--paused has not taken effect")
+    });
 
     hand_over(&a, &b);
     assert!(is_paused(&b));

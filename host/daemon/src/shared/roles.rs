@@ -12,7 +12,7 @@ use oncue_store::cluster::{Member, Role};
 use oncue_store::embedded::{EmbeddedStore, Follower};
 use oncue_terminal::exit::{Exit, Failure};
 use tokio::runtime;
-use tokio::task::{block_in_place, spawn_blocking};
+use tokio::task::{JoinHandle, block_in_place, spawn_blocking};
 
 use super::SharedHost;
 use super::fitness::Fitness;
@@ -40,6 +40,15 @@ pub(super) fn open_copy(
     block_in_place(|| Follower::open(&path, Arc::clone(member), options)).map_err(open_failure)
 }
 
+/// Warns that `--paused` has had no effect yet. Abort the task when this host becomes the owner.
+async fn warn_of_pending_pause() {
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    tracing::warn!(
+        "--paused has not taken effect, because this host does not own the store yet. If another \
+         host is the owner, handlers are running there; stop them with \"oncue pause\""
+    );
+}
+
 impl SharedHost<'_> {
     /// Runs this host until it is asked to stop, switching between two roles. As a follower, it
     /// replicates the shared store. As the owner, it writes to the store and serves the queues.
@@ -52,7 +61,9 @@ impl SharedHost<'_> {
     ) -> Result<(), Failure> {
         let fitness = Fitness::new(self.config, Arc::clone(&self.member));
         tokio::spawn(fitness.watch(Arc::downgrade(&self.front)));
+        let warning = starts_paused.then(|| tokio::spawn(warn_of_pending_pause()));
         while let Some(store) = self.follow(follower).await? {
+            warning.iter().for_each(JoinHandle::abort);
             let started = block_in_place(|| self.start_host(Arc::new(store), starts_paused))?;
             if let Some(host) = started {
                 // A later failover to this host must not undo an operator's resume.
