@@ -12,7 +12,13 @@ const IMPORT: &str = "from oncue_entry.snapshot import Snapshot\n\
     snapshot.add('OnMessage')";
 
 /// Libraries that the projects can import.
-const LIBRARIES: [(&str, &str); 17] = [
+const LIBRARIES: [(&str, &str); 22] = [
+    ("keeper", "import random\nSTATE = random.getstate()"),
+    ("extender", "import conf\nconf.extra = 'added'"),
+    ("runner", "import runpy\nIT = runpy.run_path('local.py')"),
+    ("executor", "exec(open('local.py').read())\nIT = read()"),
+    // This one stands in for a tested library.
+    ("idna", "from time import sleep"),
     ("money", "import decimal\ndecimal.getcontext().prec = 2"),
     ("clock", "import time\nLOADED = time.time()"),
     // This one stands in for a tested library.
@@ -263,7 +269,7 @@ fn the_build_warns_of_sys_maxsize() {
 
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
-fn the_build_warns_of_a_project_module_that_only_a_function_imports() {
+fn the_build_reports_a_project_module_that_only_a_function_imports() {
     require(&["python3"]);
     let script = "import os\nfrom oncue_entry import exits\n\
         os.makedirs('out', exist_ok=True)\nexits.end_build()\n\
@@ -434,8 +440,12 @@ fn a_generator_that_is_restored_at_import_is_reseeded_only_if_its_source_was_uns
         is_refused(&lines, "line 2 of app opens a file");
     }
     is_refused("import twins", "['twins'] draw random numbers");
+    for package in ["keeper", "restores"] {
+        is_refused(&format!("import {package}"), "draw random numbers");
+    }
     let differs = format!("{START}\nfrom restores import *\nassert dice.getstate() != state");
-    assert_eq!(import_then("import restores", &differs), Ok(()));
+    let accepted = "import restores\nONCUE_FROZEN_PACKAGES = ['restores']";
+    assert_eq!(import_then(accepted, &differs), Ok(()));
 }
 
 #[test]

@@ -286,3 +286,90 @@ fn a_package_that_scans_the_environment_is_deferred_or_reported() {
     assert!(said.contains("scanner read STAGE"), "{said}");
     assert!(!said.contains("OTHER"), "{said}");
 }
+
+/// Asserts `check` in an instance, both of a project that the build imports and of one that varies.
+#[track_caller]
+fn holds_in_any_project(lines: &str, check: &str) {
+    holds_in_an_instance(lines, check);
+    let script = format!("{START}\nfrom app import *\nassert 'app' in preloaded and ({check})");
+    assert_eq!(import_then(lines, &script), Ok(()), "{lines}");
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_library_that_a_function_imports_sees_earlier_patches() {
+    require(&["python3"]);
+    let late = "import idna\n return idna.sleep is abs";
+    for lines in [
+        format!("def late():\n time.sleep = abs\n {late}"),
+        format!("def load():\n {late}\ndef late():\n time.sleep = abs\n return load()"),
+        format!("import freezer\ngo = freezer.start\ndef late():\n go()\n {late}"),
+        "def late():\n time.sleep = abs\n import sched\n \
+        return sched.scheduler().delayfunc is abs"
+            .into(),
+        "def late():\n os.environ['region'.upper()] = 'eu'\n import six\n return six.NAME".into(),
+        "def late():\n os.mode = 'wet'\n import modes\n return os.mode == 'dry'".into(),
+    ] {
+        holds_in_any_project(&lines, "late()");
+    }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_function_import_that_only_harmless_code_can_precede_is_preloaded() {
+    require(&["python3"]);
+    for lines in [
+        "def late():\n import idna\n time.sleep = abs",
+        "import json\ndef late(it):\n json.loads(it), os.environ['A']\n import idna, six",
+        "def a():\n import idna\n idna.encode()\ndef b():\n import idna\n idna.decode()",
+    ] {
+        holds_in_any_project(lines, "'idna' in preloaded");
+    }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_name_keeps_its_value_if_a_later_package_changes_its_source() {
+    require(&["python3"]);
+    for (imports, check) in [
+        ("from conf import mode\nimport switch", "mode == 'dev'"),
+        ("from conf import mode; import switch", "mode == 'dev'"),
+        (
+            "from conf import *\nimport extender",
+            "'extra' not in dir()",
+        ),
+        (
+            "try: from conf import extra\nexcept ImportError: extra = None\nimport extender",
+            "extra is None",
+        ),
+        (
+            "from conf import use\nimport switch",
+            "'switch' in preloaded",
+        ),
+    ] {
+        holds_after_imports(imports, "", check);
+    }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_project_file_that_a_package_runs_belongs_to_the_project() {
+    require(&["python3"]);
+    // The kit keeps /tmp in memory, but this project may be there.
+    let project = |value: &str, rest: &str| {
+        format!(
+            "from oncue_entry import files; files.TEMPORARY = '/none'; files.install()\n\
+            import posix; posix.write(posix.open('local.py', posix.O_WRONLY | posix.O_CREAT), \
+            b'import os, time\\nA = {value}\\ndef read(): return {value}')\n{rest}"
+        )
+    };
+    for package in ["runner", "executor"] {
+        let at_top = format!("import {package}");
+        assert_eq!(import(&project("1", &at_top)), Ok(()));
+        let refusal = format!("{package} opens a file");
+        for value in ["os.getenv(\"A\")", "time.time()"] {
+            is_refused(&project(value, &at_top), &refusal);
+        }
+        is_refused(&project("1", &format!("def late(): {at_top}")), &refusal);
+    }
+}

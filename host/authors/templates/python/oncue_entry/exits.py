@@ -101,8 +101,3 @@ def end_build() -> None:
                 f"warning: {place}: sys.maxsize is only 2147483647 in a handler; "
                 "use math.inf or 2**63 - 1 if values can be larger\n"
             )
-        for module in sorted(imports.run_early):
-            file.write(
-                f"warning: only a function imports {module}, but the build runs its top-level code "
-                "even if that import never does; move any conditional effects into a function\n"
-            )

@@ -6,13 +6,14 @@ statements may precede it. Tested libraries and the standard library may also fo
 the names in `HARMLESS`. Any other mention of a tested library *affects* that library, and a mention
 of any other package affects every package.
 Mentions are found in the source, because an instance may take a branch that the build does not.
-Variables need no tracking, because code must mention a package to obtain one of its objects."""
+Variables need no tracking, because code must mention a package to obtain one of its objects.
+Any code of the project may precede an import in a function, except the code that follows it."""
 
 import ast
 import builtins
 import sys
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from importlib.machinery import ModuleSpec
 from itertools import takewhile
 from types import FrameType
@@ -40,7 +41,9 @@ HARMLESS = set(
     typing_extensions uuid zoneinfo.ZoneInfo sys.platform sys.stderr sys.stdout sys.version_info
     logging.basicConfig logging.getLogger logging.Formatter logging.StreamHandler logging.debug
     logging.info logging.warning logging.error operator.itemgetter
-    componentize_py_types oncue wit_world""".split()
+    asyncio.gather asyncio.sleep csv.DictReader csv.DictWriter csv.reader csv.writer hmac.new
+    hmac.compare_digest io.BytesIO io.StringIO json.JSONDecodeError re.findall re.fullmatch re.match
+    re.search re.split re.sub time.sleep componentize_py_types oncue wit_world""".split()
 )
 # Constants such as `logging.INFO` are harmless in these modules.
 WITH_CONSTANTS = {"decimal", "logging", "re"}
@@ -60,6 +63,10 @@ PLAIN_SPECIAL = {"__doc__", "__file__", "__init__", "__name__", "__qualname__", 
 OTHER_MODULES = sys.stdlib_module_names - {"abc", "copy", "datetime", "time"}
 EVERY_PACKAGE = "*"
 UNTESTED_PACKAGES = "?"
+# The effects of setting a variable of the environment whose name is, or is not, a literal.
+NAMED_VARIABLE = "$name"
+ANY_VARIABLE = "$*"
+ENVIRONMENT_READS = {f"os.environ.{it}" for it in ("copy", "get", "items", "keys", "values")}
 
 Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
 
@@ -142,7 +149,7 @@ def _is_inert(node: ast.AST) -> bool:
     return False
 
 
-class _Source:
+class Source:
     """The facts about one of the project's modules that hold in every environment."""
 
     def __init__(self, module: str) -> None:
@@ -171,17 +178,17 @@ class _Source:
         self.certain_imports: set[ast.AST] = set(statements)
 
 
-class _Effects:
+class Effects:
     """Finds the packages that the project's top-level code may change."""
 
     def __init__(self) -> None:
-        self._sources: dict[str, _Source] = {}
+        self._sources: dict[str, Source] = {}
         # The statements and definitions whose effects have been reported.
         self._seen: set[ast.AST] = set()
 
-    def source(self, module: str) -> _Source:
+    def source(self, module: str) -> Source:
         if module not in self._sources:
-            self._sources[module] = _Source(module)
+            self._sources[module] = Source(module)
         return self._sources[module]
 
     def up_to(self, module: str, line: int) -> Iterator[str]:
@@ -196,8 +203,8 @@ class _Effects:
                 yield from self._of(source, node, is_called=False)
 
     def _resolve(
-        self, source: _Source, parts: list[str], visited: tuple[_Source, ...] = ()
-    ) -> Iterator[str | tuple[_Source, Definition]]:
+        self, source: Source, parts: list[str], visited: tuple[Source, ...] = ()
+    ) -> Iterator[str | tuple[Source, Definition]]:
         """Yields each library object and each definition that a dotted name may refer to."""
         name, *rest = parts
         yield from ((source, it) for it in source.defined.get(name, ()))
@@ -214,34 +221,54 @@ class _Effects:
                 inner = path.removeprefix(f"{owners[-1]}.").split(".")
                 yield from self._resolve(owner, inner, (*visited, source))
 
-    def _of_name(self, source: _Source, parts: list[str]) -> Iterator[str]:
+    def _of_name(self, source: Source, parts: list[str]) -> Iterator[str]:
         if parts[0] in REFLECTION or parts[0] == "open" or any(map(_is_stateful, parts[1:])):
             yield EVERY_PACKAGE
         for target in self._resolve(source, parts):
             if isinstance(target, str):
                 yield from () if _is_harmless(target) else [_scope(target)]
+                if "os.environ" in imports.lineage(target) and target not in ENVIRONMENT_READS:
+                    yield ANY_VARIABLE
             else:
                 yield from self._of_body(*target)
 
-    def _of_body(self, source: _Source, definition: Definition) -> Iterator[str]:
+    def _of_body(self, source: Source, definition: Definition) -> Iterator[str]:
         """Yields the effects of calling a function, or any method of a class."""
         for node in (*definition.body, *getattr(definition, "bases", ())):
             if node not in self._seen:
                 self._seen.add(node)
                 yield from self._of(source, node, is_called=True)
 
-    def _targets(self, source: _Source, node: ast.AST) -> list[object]:
+    def _targets(self, source: Source, node: ast.AST) -> list[object]:
         parts = _dotted(node.func if isinstance(node, ast.Call) else node)
         return list(self._resolve(source, parts)) if parts else []
 
-    def _of(self, source: _Source, node: ast.AST, is_called: bool) -> Iterator[str]:
+    def _is_environment(self, source: Source, node: ast.AST) -> bool:
+        return self._targets(source, node) == ["os.environ"]
+
+    def _is_known(self, path: str) -> bool:
+        """Returns whether importing this name has no effects besides those that are reported."""
+        return _package(path) in STABLE
+
+    def _parts(self, node: ast.AST) -> list[ast.AST]:
+        return list(_children(node))
+
+    def _of(self, source: Source, node: ast.AST, is_called: bool) -> Iterator[str]:
         """Yields the effects of a node, and if `is_called`, of the functions that it defines."""
-        children = list(_children(node))
+        children = self._parts(node)
         match node:
             case ast.Import() | ast.ImportFrom() if node not in source.certain_imports:
-                names = imports.imported_names(node, source.package)
-                if not STABLE.issuperset(map(_package, names)):
+                if not all(map(self._is_known, imports.imported_names(node, source.package))):
                     yield EVERY_PACKAGE
+            case ast.Subscript(owner, key, ast.Load()) | ast.Compare(
+                key, [ast.In() | ast.NotIn()], [owner]
+            ) if self._is_environment(source, owner):
+                children = [key]
+            case ast.Subscript(owner, ast.Constant()) | ast.Call(
+                ast.Attribute(owner, "setdefault" | "pop"), [ast.Constant(), *_]
+            ) if self._is_environment(source, owner):
+                yield NAMED_VARIABLE
+                children = children[1:]
             case ast.Attribute(ast.Name("self" | "cls")):
                 pass
             case ast.Attribute(owner) if not isinstance(node.ctx, ast.Load):
@@ -268,11 +295,25 @@ class _Effects:
             yield from self._of(source, child, is_called)
 
 
+def _running_lines(frame: FrameType) -> dict[str, int]:
+    """Returns the current line of each of the project's modules that is being imported."""
+    running = [it for it in _own_frames(frame) if it.f_code.co_name == "<module>"]
+    return {it.f_globals["__name__"]: it.f_lineno for it in running}
+
+
 def _own_frames(frame: FrameType | None) -> Iterator[FrameType]:
     while frame is not None:
         if frame.f_globals.get("__name__") in imports.own:
             yield frame
         frame = frame.f_back
+
+
+def _top_level_imports(node: ast.AST) -> Iterator[ast.Import | ast.ImportFrom]:
+    if isinstance(node, (ast.Import, ast.ImportFrom)):
+        yield node
+    elif not isinstance(node, (ast.expr, ast.FunctionDef, ast.AsyncFunctionDef)):
+        for child in imports.live_children(node):
+            yield from _top_level_imports(child)
 
 
 def _depends_on_log_settings(frame: FrameType) -> bool:
@@ -304,9 +345,16 @@ class ImportOrder:
         self.deferred: set[str] = set()
         # The modules that were imported before the project could have changed any package.
         self.early: set[str] = set()
-        self._effects = _Effects()
+        self.affected: set[str] = set()
+        # The modules that a function imports and that are left to the instance.
+        self.left: set[str] = set()
+        # While the imports in functions run, this returns the effects that may precede a module's.
+        self.effects_before: Callable[[str], set[str]] | None = None
+        # The modules that must be in the snapshot, even if they would be deferred.
+        self.required: set[str] = set()
+        self._effects = Effects()
+        self._bindings: list[imports.Binding] = []
         self._is_early = True
-        self._affected: set[str] = set()
         self._assigned: set[str] = set()
         # Deferring one of these modules would also defer the stable package that imports it.
         self._needed_by_stable: set[str] = set()
@@ -329,12 +377,12 @@ class ImportOrder:
         elif not self._is_in_library():
             return
         elif code.co_name == "<module>":
-            if not self._affected.isdisjoint(map(_package, code.co_names)):
+            if not self.affected.isdisjoint(map(_package, code.co_names)):
                 self._defer()
         elif module == "logging":
             if _depends_on_log_settings(frame):
                 self._defer()
-        elif (package := _package(module)) in self._affected and package in TESTED:
+        elif (package := _package(module)) in self.affected and package in TESTED:
             self._defer()
 
     def note_return(self) -> None:
@@ -343,12 +391,20 @@ class ImportOrder:
             return
         name, position = entry
         nested = {it for it in list(self.modules)[position:] if _package(it) not in STABLE}
+        if not self._is_in_library():
+            # The project would get the new value of a name that it has already imported.
+            if not all(it.is_unchanged() for it in self._bindings):
+                self.deferred.add(name)
+                self.early -= nested
+            self._bindings = []
+            if self.effects_before and name in self.deferred:
+                self.left.add(name)
         if name in self.deferred:
             # The module may have prepared for the imports that it made.
             nested -= self._needed_by_stable
             self.deferred.update(nested)
             # A later import may depend on what the import of an unknown package does.
-            self._affected.add(_package(name) if _package(name) in STABLE else EVERY_PACKAGE)
+            self.affected.add(_package(name) if _package(name) in STABLE else EVERY_PACKAGE)
         elif _package(name) in STABLE:
             self._needed_by_stable.update(nested)
 
@@ -357,7 +413,9 @@ class ImportOrder:
         if not self._stack or not (reader := self._stack[-1]):
             return
         # Deferring a stable package for every variable that it supports would cost too much.
-        is_set = bool(self._assigned) if name is None else name in self._assigned
+        is_any_set = bool(self._assigned) or NAMED_VARIABLE in self.affected
+        is_set = is_any_set if name is None else name in self._assigned
+        is_set |= ANY_VARIABLE in self.affected
         if is_set or name in imports.own_strings() or _package(reader[0]) not in STABLE:
             self._defer()
 
@@ -374,26 +432,41 @@ class ImportOrder:
         if not _is_library(spec):
             self._defer()
             self._stack.append(None)
+            if self.effects_before:
+                self.left.add(spec.name)
             return
         package, is_late = _package(spec.name), False
-        if not self._is_in_library():
+        if not self._is_in_library() and self.effects_before:
+            self.affected, self._is_early = self.effects_before(spec.name), False
+            is_late = package not in STABLE
+        elif not self._is_in_library():
             self._add_effects(frame)
             # An instance may never make an import that is not in top-level code.
             is_top_level = {it.f_code.co_name for it in _own_frames(frame)} == {"<module>"}
-            is_first = is_top_level and UNTESTED_PACKAGES not in self._affected
+            is_first = is_top_level and UNTESTED_PACKAGES not in self.affected
             is_late = package not in STABLE and not is_first
+            if package not in STABLE and is_first:
+                self._bindings = list(self._imported_names(frame))
         self._stack.append((spec.name, len(self.modules)))
         self.modules.setdefault(spec.name, spec)
-        if self._is_early and (package in STABLE or UNTESTED_PACKAGES not in self._affected):
+        if self._is_early and (package in STABLE or UNTESTED_PACKAGES not in self.affected):
             self.early.add(spec.name)
-        if is_late or {EVERY_PACKAGE, package} & self._affected:
+        if is_late or {EVERY_PACKAGE, package} & self.affected:
             self._defer()
+
+    def _imported_names(self, frame: FrameType) -> Iterator[imports.Binding]:
+        """Yields the names that the project has imported up to the current line."""
+        lines = _running_lines(frame)
+        for name in imports.own.keys() & sys.modules.keys():
+            source, line = self._effects.source(name), lines.get(name, sys.maxsize)
+            for node in (it for it in _top_level_imports(source.tree) if it.lineno <= line):
+                for path in imports.imported_names(node, source.package):
+                    yield imports.Binding(path, is_complete=(node.end_lineno or 0) < line)
 
     def _add_effects(self, frame: FrameType) -> None:
         """Adds the packages that the project's source may change before the current line."""
-        running = [it for it in _own_frames(frame) if it.f_code.co_name == "<module>"]
-        lines = {it.f_globals["__name__"]: it.f_lineno for it in running}
+        lines = _running_lines(frame)
         for name in list(imports.own) if self._is_early else ():
             effects = set(self._effects.up_to(name, lines.get(name, sys.maxsize)))
-            self._affected |= effects
+            self.affected |= effects
             self._is_early &= EVERY_PACKAGE not in effects

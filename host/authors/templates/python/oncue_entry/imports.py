@@ -7,7 +7,7 @@ import dis
 import importlib
 import os
 import sys
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from inspect import CO_COROUTINE
 from os.path import dirname, normpath
@@ -56,14 +56,17 @@ ENCODINGS = (
     "utf_8_sig utf_16 utf_16_be utf_16_le utf_32 utf_32_be utf_32_le"
 )
 
+# The nodes that make up the blocks of a compound statement.
+BLOCK_PARTS = (ast.stmt, ast.ExceptHandler, ast.match_case)
+ABSENT = object()
+# An instance meets these errors again if it makes the import. `KeyError` is raised for a namespace
+# package whose parent is not imported.
+UNREADABLE = (KeyError, SyntaxError)
+
 # The search path before the project has run. `Snapshot` fills it in.
 INITIAL_PATH: list[str] = []
 # The project's own modules, by name: how each was found, and its code.
 own: dict[str, tuple[ModuleSpec, CodeType]] = {}
-# The modules that ran at build time although only a function imports them.
-run_early: set[str] = set()
-# The modules of untested packages that the project's functions import, and the build does not.
-left_to_functions: set[str] = set()
 # The library modules that the build has compiled for an instance to import.
 compiled: dict[str, ModuleSpec] = {}
 # While `preload` imports a library, the modules that it tried to import but that must not run yet.
@@ -196,6 +199,51 @@ def live_children(node: ast.AST) -> Iterable[ast.AST]:
     return ast.iter_child_nodes(node)
 
 
+def statements(
+    node: ast.AST, package: str, loaded: frozenset[str] = frozenset()
+) -> Iterator[tuple[ast.AST, frozenset[str]]]:
+    """Yields the statements below a node, each with the modules that are surely imported first."""
+    live = set(live_children(node))
+    for _, block in ast.iter_fields(node):
+        before = loaded
+        for child in block if isinstance(block, list) else ():
+            if isinstance(child, BLOCK_PARTS) and child in live:
+                yield child, before
+                yield from statements(child, package, before)
+                if isinstance(child, (ast.Import, ast.ImportFrom)):
+                    before = before.union(*map(lineage, imported_names(child, package)))
+
+
+class Binding:
+    """The objects that the project got from importing a full name, such as `conf.mode`."""
+
+    def __init__(self, path: str, is_complete: bool) -> None:
+        self._path, self._is_complete = path, is_complete
+        self._objects = self._look_up()
+
+    def _look_up(self) -> dict[str, object]:
+        found: dict[str, object] = {it: sys.modules.get(it) for it in lineage(self._path)}
+        found = {name: module for name, module in found.items() if module is not None}
+        parent, _, name = self._path.rpartition(".")
+        if issubclass(type(module := found.get(parent)), ModuleType):
+            # `vars` and `getattr` could run the code of a lazy module.
+            variables = object.__getattribute__(module, "__dict__")
+            public = variables.get("__all__", [it for it in variables if not it.startswith("_")])
+            is_lazy = "__getattr__" in variables or type(module) is not ModuleType
+            for it in public if name == "*" else [name]:
+                # An attribute that is computed on demand may be different each time.
+                if it in variables or (is_lazy and self._is_complete):
+                    found[f"{parent}:{it}"] = variables.get(it, object())
+        return found
+
+    def is_unchanged(self) -> bool:
+        """Returns whether the import would still give the same objects. A statement that is not
+        complete may add further ones."""
+        now = self._look_up()
+        names = now.keys() | self._objects.keys() if self._is_complete else self._objects.keys()
+        return all(now.get(it, ABSENT) is self._objects.get(it, ABSENT) for it in names)
+
+
 def _possible_imports(node: ast.AST, spec: ModuleSpec) -> Iterator[str]:
     """Yields what a module may import. A library's functions are left to `archive`."""
     if isinstance(node, (ast.Import, ast.ImportFrom)):
@@ -222,32 +270,32 @@ def _locate(name: str) -> Iterator[ModuleSpec]:
         path = list(path)
 
 
-def _keep_all(names: list[str], unread: list[ModuleSpec], tested: Collection[str] = ()) -> None:
-    """Compiles the named modules, and all that they and the `unread` modules may import. Modules
-    of the `tested` packages are imported instead."""
-    seen = set(own)
+def find_own_modules() -> None:
+    """Compiles the modules of the project that its import statements name, without running any."""
+    seen: set[str] = set()
+    while unseen := own.keys() - seen:
+        seen |= unseen
+        for spec in [own[it][0] for it in sorted(unseen)]:
+            for name in _possible_imports(ast.parse(spec.loader.get_data(spec.origin)), spec):
+                with contextlib.suppress(*UNREADABLE):
+                    list(_locate(name))
+
+
+def keep_skipped_imports() -> None:
+    """Compiles the modules that the project may import, although the build has not."""
+    names = [module for use, module in ON_FIRST_USE.items() if mentions(use)]
+    unread, seen = [spec for spec, _ in own.values()], set(own)
     while unread or names:
-        # An instance meets the error again if it makes the import. `KeyError` is raised for a
-        # namespace package whose parent is not imported.
-        with contextlib.suppress(KeyError, SyntaxError):
+        with contextlib.suppress(*UNREADABLE):
             if not names:
                 spec = unread.pop()
                 names += _possible_imports(ast.parse(spec.loader.get_data(spec.origin)), spec)
                 continue
             for spec in _locate(names.pop()):
-                if spec.name.partition(".")[0] in tested:
-                    with contextlib.suppress(ImportError):
-                        importlib.import_module(spec.name)
-                elif spec.name not in seen and isinstance(spec.loader, SourceFileLoader):
+                if spec.name not in seen and isinstance(spec.loader, SourceFileLoader):
                     seen.add(spec.name)
                     keep(spec.name, spec.loader.path)
                     unread.append(spec)
-
-
-def keep_skipped_imports() -> None:
-    """Compiles the modules that only another run of the project's top-level code would import."""
-    names = [module for use, module in ON_FIRST_USE.items() if mentions(use)]
-    _keep_all(names, [spec for spec, _ in own.values()])
     # Its adapter must choose the services to copy. This pass of the build is discarded.
     if "botocore.session" in compiled:
         importlib.import_module("botocore.session")
@@ -302,63 +350,58 @@ def uses_of_maxsize() -> Iterator[str]:
             yield f"{code.co_filename.removeprefix(PROJECT)}:{line}"
 
 
+def place_of(error: BaseException) -> str:
+    """Returns the file and line of an error's innermost frame in the project, as a prefix."""
+    place, trace = "", error.__traceback__
+    while trace is not None:
+        if trace.tb_frame.f_globals.get("__name__") in own:
+            place = f"{trace.tb_frame.f_code.co_filename}:{trace.tb_lineno}: "
+        trace = trace.tb_next
+    if isinstance(error, SyntaxError) and error.filename:
+        place = f"{error.filename}:{error.lineno}: "
+    return place.removeprefix(PROJECT)
+
+
+def has_coroutines() -> bool:
+    """Returns whether the project has an `async def`."""
+    return any(it.co_flags & CO_COROUTINE for _, code in own.values() for it in _functions(code))
+
+
 def may_be_async() -> bool:
     """Whether asyncio is imported, or the project has an `async def`."""
-    functions = (function for _, code in own.values() for function in _functions(code))
-    has_asyncio = "asyncio" in sys.modules or "asyncio" in compiled
-    return has_asyncio or any(it.co_flags & CO_COROUTINE for it in functions)
+    return "asyncio" in sys.modules or "asyncio" in compiled or has_coroutines()
 
 
-def _leave_to_function(module: str, attributes: Iterable[str]) -> bool:
-    """Leaves an import to the instance if it is of an installed package, and returns whether so."""
-    package = module.partition(".")[0]
-    spec = Finder().find_spec(package, None)
-    if spec is None:
-        return False
-    places = list(spec.submodule_search_locations or [spec.origin or ""])
-    if any(it.startswith(PROJECT) for it in places):
-        return False
-    files = [*places, *(it for place in places for _, _, names in os.walk(place) for it in names)]
-    # An instance cannot load a native extension.
-    if any(it.endswith(".so") for it in files):
-        run_early.update({package} - sys.modules.keys())
-        return False
-    left_to_functions.update([module, *(f"{module}.{it}" for it in attributes)])
-    return True
-
-
-def _import_for(function: CodeType, package: str | None, stable: Collection[str] | None) -> None:
-    for name in ON_FIRST_USE.keys() & function.co_names:
-        importlib.import_module(ON_FIRST_USE[name])
+def _import_for(function: CodeType, package: str | None) -> None:
     steps = [step for step in dis.get_instructions(function) if step.opname != "EXTENDED_ARG"]
     for level, names, step in zip(steps, steps[1:], steps[2:], strict=False):
         if step.opname == "IMPORT_NAME":
-            is_unknown = stable is not None and step.argval.partition(".")[0] not in stable
-            if is_unknown and not level.argval:
-                if _leave_to_function(step.argval, names.argval or ()):
-                    continue
             try:
                 __import__(step.argval, {"__package__": package}, None, names.argval, level.argval)
-            except ImportError as error:
-                # It may be optional. The function meets the same error when it runs.
+            except (Exception, SystemExit) as error:
+                # The module may be optional, or the function may prepare for it. Otherwise the
+                # function meets the same error when it runs.
                 is_optional = {"ImportError", "ModuleNotFoundError"} & set(function.co_names)
                 if unsupported.explain(error) and not is_optional:
                     raise
 
 
-def import_late_modules(stable: Collection[str] | None, tested: Collection[str]) -> None:
-    """Imports what the project's functions and its libraries import on first use. If `stable` is
-    given, other packages are only compiled, because a function may prepare for their import."""
+def import_for_functions() -> None:
+    """Runs the import statements in the functions of the project's imported modules."""
     seen: set[str] = set()
-    imported = set(own)
-    while unseen := sorted(own.keys() - seen):
+    while unseen := sorted(own.keys() & sys.modules.keys() - seen):
         seen.update(unseen)
         for spec, code in (own[name] for name in unseen):
             unsupported.check(spec.name, [code, *_functions(code)])
             for function in _functions(code):
-                _import_for(function, spec.parent, stable)
-    run_early.update(own.keys() - imported)
-    _keep_all(sorted(left_to_functions), [], tested)
+                _import_for(function, spec.parent)
+
+
+def import_for_libraries() -> None:
+    """Imports what libraries import on first use."""
+    for use, module in ON_FIRST_USE.items():
+        if mentions(use):
+            importlib.import_module(module)
     for library, names in ALSO_NEEDED.items():
         for name in names.split() if library in sys.modules else ():
             # Another version of the library may not have the module.

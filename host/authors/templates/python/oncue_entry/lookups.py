@@ -17,6 +17,8 @@ EXEMPT_MODULES_OF_KIT = (f"{__package__}.archive", f"{__package__}.unsupported")
 EXEMPT_FUNCTIONS = {"_make_folder", "makedirs", "mkdir", "realpath"}
 # The modules that only pass on their caller's path.
 PATH_MODULES = {"configparser", "genericpath", "glob", "os", "pathlib", "posixpath"}
+# The paths below the project's folder that are not the project's own files.
+LIBRARY_FOLDERS = (*imports.KIT, f"{imports.PROJECT}.venv/", f"{imports.PROJECT}out/time-zones/")
 LINK_PROBLEM = (
     "the build cannot follow a symbolic link that is absolute or leaves the project; "
     "replace the link with a copy"
@@ -122,6 +124,29 @@ def _check_module_folder(path: str) -> NoReturn:
             raise _relative_error(path, "search for modules in")
     # This passes the entry on to the next of `sys.path_hooks`.
     raise ImportError(path)
+
+
+def is_project_file(path: str, is_lookup: bool) -> bool:
+    """Returns whether a file function that succeeded on `path` would fail in an instance."""
+    path = os.path.abspath(path) + "/"
+    # A search for an optional file starts by checking that the project's folder exists, and
+    # `inspect` checks that a source file does.
+    if is_lookup and (path == imports.PROJECT or path.endswith(".py/")):
+        return False
+    return path.startswith(imports.PROJECT) and not path.startswith(LIBRARY_FOLDERS)
+
+
+def runs_loaded_code(frame: FrameType | None, last: FrameType | None) -> bool:
+    """Returns whether a frame up to `last` runs code that no import statement loaded, such as
+    code that was passed to `exec`, or a file of the project."""
+    while frame is not None and frame is not last:
+        file = frame.f_code.co_filename
+        is_own = file.startswith(imports.PROJECT) and not file.startswith(LIBRARY_FOLDERS)
+        is_imported = os.path.isabs(file) and file == frame.f_globals.get("__file__")
+        if is_own or not (is_imported or file.startswith("<frozen ")):
+            return True
+        frame = frame.f_back
+    return False
 
 
 def warn_of_link(path: str) -> None:

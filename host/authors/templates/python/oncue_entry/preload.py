@@ -1,21 +1,24 @@
-"""Builds the snapshot of a project that each instance must import for itself.
+"""Builds the snapshot of a project that leaves imports to each instance: those of all its own
+modules, or only those that its functions make.
 
-The first pass of the build runs the project without its environment, and what that run does to
-libraries cannot be undone. So that pass only writes a plan, and `build.sh` starts a fresh
-interpreter, which imports libraries and compiles the project but never runs it. If a library fails
-to import there, the plan defers it and the pass is repeated, so no failed import is in a snapshot.
+The first pass of the build runs the project and the imports in its functions, and what that run
+does to libraries cannot be undone. So that pass only writes a plan, and `build.sh` starts a fresh
+interpreter, which compiles the deferred modules but never runs them. If a library fails to import
+there, the plan defers it and the pass is repeated, so no failed import is in a snapshot.
 """
 
+import ast
 import importlib
 import marshal
 import os
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from importlib.machinery import ExtensionFileLoader, ModuleSpec
 from typing import NamedTuple, NoReturn
 
 from . import archive, exits, imports
-from .import_order import ImportOrder
+from .import_order import Definition, Effects, ImportOrder, Source
 
 # Only `build.sh` renames the next plan to the current one, so another command cannot reuse a plan.
 PLAN = f"{imports.PROJECT}out/plan"
@@ -25,6 +28,8 @@ NEXT_PLAN = f"{imports.PROJECT}out/next-plan"
 class Plan(NamedTuple):
     """What a later pass needs to know about the first."""
 
+    # Whether each instance imports the project. Otherwise the build does.
+    varies: bool
     # The source file of each module of the project and of its libraries.
     sources: dict[str, str]
     # The library modules that the first pass imported, in order, and those left to the instance.
@@ -35,6 +40,57 @@ class Plan(NamedTuple):
     required: list[str]
     excluded_folders: set[str]
     warnings: str
+
+
+class _EffectsAnywhere(Effects):
+    """Finds the packages that any code of the project may change, one statement at a time."""
+
+    def of_project(self) -> Iterator[tuple[str, frozenset[str]]]:
+        """Yields each effect, with the modules that are surely imported before it."""
+        for name in imports.own:
+            source = self.source(name)
+            if name not in sys.modules:
+                source.certain_imports.clear()
+            for node, loaded in imports.statements(source.tree, source.package):
+                yield from ((it, loaded) for it in self._of(source, node, is_called=True))
+
+    def _is_known(self, path: str) -> bool:
+        return super()._is_known(path) or not imports.own.keys().isdisjoint(imports.lineage(path))
+
+    def _parts(self, node: ast.AST) -> list[ast.AST]:
+        return [it for it in super()._parts(node) if not isinstance(it, imports.BLOCK_PARTS)]
+
+    def _of_body(self, source: Source, definition: Definition) -> Iterator[str]:
+        return iter(())
+
+
+def try_late_imports(order: ImportOrder, varies: bool) -> None:
+    """Runs the imports that functions make, so that `order` can tell which must be deferred."""
+    imports.find_own_modules()
+    effects = set(_EffectsAnywhere().of_project())
+    if not varies:
+        # The top-level code has run, and stays in the snapshot with all that it imported.
+        order.deferred.clear()
+    inherited = set(order.affected) if varies else set()
+
+    def effects_before(module: str) -> set[str]:
+        deferred = {it.partition(".")[0] for it in order.deferred}
+        return inherited | deferred | {it for it, loaded in effects if module not in loaded}
+
+    order.effects_before, had_asyncio = effects_before, "asyncio" in sys.modules
+    imports.import_for_functions()
+    # A coroutine needs its event loop before it reaches an import statement.
+    if "asyncio" in sys.modules and not had_asyncio and imports.has_coroutines():
+        order.required.add("asyncio")
+    for module in order.left - order.required:
+        exits.notes.add(
+            f"note: only a function imports {module.partition('.')[0]} or a part of it, so "
+            "each instance repeats that import; to save time, move it to the top of app.py\n"
+        )
+    # The project does not name these modules, so it does not prepare for them.
+    effects.clear()
+    imports.import_for_libraries()
+    order.effects_before = None
 
 
 def _is_kit(name: str) -> bool:
@@ -49,7 +105,7 @@ def _restart(plan: Plan) -> NoReturn:
     raise error
 
 
-def end_first_pass(order: ImportOrder) -> NoReturn:
+def end_first_pass(order: ImportOrder, varies: bool) -> NoReturn:
     """Writes the plan, and fails so that this interpreter is not saved."""
     specs: list[ModuleSpec] = [*order.modules.values(), *(it for it, _ in imports.own.values())]
     specs += imports.compiled.values()
@@ -62,9 +118,11 @@ def end_first_pass(order: ImportOrder) -> NoReturn:
     native = {it for it in native if it.partition(".")[0] not in sys.stdlib_module_names}
     # An instance cannot load a native extension. The core of pydantic has no settings to miss.
     required = sorted(native & order.early & deferred | {"pydantic_core"} & sources.keys())
+    required += order.required
     with open(exits.WARNINGS) as file:
         warnings = file.read()
-    _restart(Plan(sources, libraries, deferred, native, required, archive.excluded, warnings))
+    folders = archive.excluded
+    _restart(Plan(varies, sources, libraries, deferred, native, required, folders, warnings))
 
 
 def read_plan() -> Plan | None:

@@ -20,8 +20,8 @@ from importlib.machinery import PathFinder
 from types import CodeType, FrameType
 from typing import Any
 
-from . import exits, files, imports, preload, relays, unsupported
-from .import_order import LOAD, STABLE, TESTED, ImportOrder
+from . import exits, files, imports, lookups, preload, relays, unsupported
+from .import_order import LOAD, STABLE, ImportOrder
 
 # Functions of the interpreter whose answer differs from one instance to the next.
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"}
@@ -45,8 +45,6 @@ STATE_METHODS = {"getstate", "setstate"}
 FILE_READS = {"open", "open_code", "listdir", "scandir"}
 FILE_LOOKUPS = {"stat", "lstat", "access"}
 FILE_CALL = files._Switch.__call__.__code__
-# The paths below the project's folder that are not the project's own files.
-LIBRARY_FOLDERS = (*imports.KIT, f"{imports.PROJECT}.venv/", f"{imports.PROJECT}out/time-zones/")
 # These modules search every folder of `sys.path` for modules or installed packages.
 SEARCHES = ("importlib.metadata", "importlib_metadata", imports.__name__, unsupported.__name__)
 # The unqualified names of all functions that `Snapshot._observe` looks for.
@@ -152,50 +150,30 @@ def _may_detect_fork(caller: FrameType | None) -> bool:
     return bool(caller.f_code.co_flags & CO_OPTIMIZED) or _has_getpid_function(caller.f_code)
 
 
-def _is_project_file(path: str, function: str) -> bool:
-    """Returns whether a file function that succeeded on `path` would fail in an instance."""
-    path = os.path.abspath(path) + "/"
-    # A search for an optional file starts by checking that the project's folder exists, and
-    # `inspect` checks that a source file does.
-    if path == imports.PROJECT or path.endswith(".py/"):
-        if function in FILE_LOOKUPS:
-            return False
-    return path.startswith(imports.PROJECT) and not path.startswith(LIBRARY_FOLDERS)
-
-
-def _file_user(frame: FrameType | None, target: Any, function: str) -> str | None:
-    """Returns the line of the project on whose behalf one of its files was used, if any."""
+def _file_user(frame: FrameType | None, target: Any, function: str) -> FrameType | None:
+    """Returns the frame on whose behalf a file of the project was used, if any. It is in the
+    project, or is the top-level frame of a library."""
     if isinstance(target, int):
         return None
     path = os.fsdecode(target or ".")
-    if not _is_project_file(path, function):
+    if not lookups.is_project_file(path, is_lookup=function in FILE_LOOKUPS):
         return None
     last = _import_frame(frame)
     while frame is not None:
         module = frame.f_globals.get("__name__", "")
         if module in imports.own:
-            return f"line {frame.f_lineno} of {module}"
-        # An installed package is imported only once, and `realpath` needs no files.
-        if frame is last or frame.f_code.co_name == "realpath" or str(module).startswith(SEARCHES):
+            return frame
+        # `realpath` needs no files.
+        if frame.f_code.co_name == "realpath" or str(module).startswith(SEARCHES):
             break
         # `inspect` and `warnings` read source files through `linecache`, but work without them.
         if module == "linecache" and path.endswith(".py"):
             break
+        # An instance can list and look up the files for a library, but not read them.
+        if frame is last:
+            return frame if function.startswith("open") else None
         frame = frame.f_back
     return None
-
-
-def _cause(error: Exception) -> str:
-    """An error in one line, after the innermost place in the project's own modules."""
-    place, trace = "", error.__traceback__
-    while trace is not None:
-        if trace.tb_frame.f_globals.get("__name__") in imports.own:
-            place = f"{trace.tb_frame.f_code.co_filename}:{trace.tb_lineno}: "
-        trace = trace.tb_next
-    words = str(error)
-    if isinstance(error, SyntaxError) and error.filename:
-        place, words = f"{error.filename}:{error.lineno}: ", error.msg
-    return f"{place.removeprefix(imports.PROJECT)}{type(error).__name__}: {words}"
 
 
 class Snapshot:
@@ -205,16 +183,16 @@ class Snapshot:
         self._handlers: dict[str, Any] = {}
         self._generators = weakref.WeakSet([SHARED_GENERATOR])
         self._unseeded: list[random.Random] = []
-        # The states that were read from unseeded generators: the state's hash, and its source.
-        self._states: dict[int, weakref.ref[random.Random]] = {}
+        # The hashes of the states that were read from unseeded generators.
+        self._states: set[int] = set()
         self._plan = preload.read_plan()
         self._order = None if self._plan else ImportOrder()
-        self._varies = self._plan is not None
+        self._varies = self._plan is not None and self._plan.varies
         self._is_started = False
-        # Whether the build has moved on to the imports in the project's functions.
-        self._is_late = False
         # Where the project opens a file at import.
         self._opens: str | None = None
+        # The library modules that read a file of the project at import.
+        self._readers: set[str] = set()
         # Installed packages that draw random numbers at import, and those that look out for a fork.
         self._drawing: set[str] = set()
         self._fork_aware: set[str] = set()
@@ -236,36 +214,22 @@ class Snapshot:
         sys.setprofile(self._observe)
         try:
             with relays.installed(VARYING), _watching_environment():
-                if self._plan:
-                    self._handlers[class_name] = None
-                    preload.run(self._plan)
-                else:
+                self._handlers[class_name] = None
+                if not (self._plan and self._varies):
                     self._make(class_name)
-                    self._is_late = True
-                    # The first pass of a project that varies is discarded, so it can run anything.
-                    imports.import_late_modules(None if self._varies else STABLE, TESTED)
+                if self._plan:
+                    preload.run(self._plan)
+                elif self._order:
+                    self._check()
+                    self._try_late_imports(self._order)
             exits.watch_finalizers()
         except Exception as error:
-            # build.sh shows the lines that begin with "error:" or "help:".
-            error.add_note(f"error: {_cause(error)}")
-            if reason := unsupported.explain(error):
-                error.add_note(f"help: {reason}")
-            elif isinstance(error, ModuleNotFoundError):
-                error.add_note("help: packages go in requirements.txt, and must be pure Python")
-            elif self._varies and not self._plan:
-                error.add_note(
-                    "help: the build imports the project without grants.environment. If a variable "
-                    "is missing, use os.getenv(NAME, DEFAULT): each instance reads it again."
-                )
+            unsupported.add_notes(error, imports.place_of(error), self._varies and not self._plan)
             raise
         finally:
             sys.setprofile(None)
-        if not self._plan:
-            self._check()
-            if self._varies:
-                imports.keep_skipped_imports()
-            else:
-                self._write_notes()
+        if self._order and (self._varies or self._order.left):
+            imports.keep_skipped_imports()
         # componentize-py itself seeds the generator behind the functions of `random`.
         self._unseeded = [it for it in self._generators if it is not SHARED_GENERATOR]
         # Neither the collector nor the search for unfinished work need look at what exists so far.
@@ -274,6 +238,27 @@ class Snapshot:
     def _getpid(self) -> int:
         self._pid = self._pid or 2 + int.from_bytes(os.urandom(3))
         return self._pid
+
+    def _try_late_imports(self, order: ImportOrder) -> None:
+        """Finds the imports in functions that are left to the instance. What those imports read
+        does not reach the snapshot, because this pass is discarded if there are any."""
+        accepted = getattr(sys.modules["app"], "ONCUE_FROZEN_PACKAGES", ())
+        for package in () if self._varies else self._reading_clock.difference(STABLE, accepted):
+            exits.notes.add(
+                f"note: {package} reads the clock at import, so it keeps the time of the build; "
+                "if that matters, import it only inside the handler\n"
+            )
+        varies, opens, self._opens = self._varies, self._opens, None
+        preload.try_late_imports(order, varies)
+        if user := self._opens or min(self._readers & order.deferred, default=None):
+            raise RuntimeError(
+                f"{user} opens a file of the project at import, but is imported in each instance, "
+                "which has no files; import it first in app.py, and read the time, the "
+                "environment and random numbers only within handle"
+            )
+        self._varies, self._opens = varies, opens
+        self._drawing &= STABLE
+        self._check()
 
     def _check(self) -> None:
         """Fails the build for what would go wrong in every instance."""
@@ -289,19 +274,6 @@ class Snapshot:
                 f"the packages {frozen} draw random numbers at import, which would be the same in "
                 "every instance. Copy them beside app.py to have them imported in each, or, if no "
                 f"id or key depends on them, write ONCUE_FROZEN_PACKAGES = {frozen} in app.py"
-            )
-
-    def _write_notes(self) -> None:
-        accepted = getattr(sys.modules["app"], "ONCUE_FROZEN_PACKAGES", ())
-        for package in self._reading_clock.difference(STABLE, accepted):
-            exits.notes.add(
-                f"note: {package} reads the clock at import, so it keeps the time of the build; "
-                "if that matters, import it only inside the handler\n"
-            )
-        for module in imports.left_to_functions & imports.compiled.keys() - sys.modules.keys():
-            exits.notes.add(
-                f"note: only a function imports {module.partition('.')[0]} or a part of it, so "
-                "each instance repeats that import; to save time, move it to the top of app.py\n"
             )
 
     def _make(self, class_name: str) -> None:
@@ -351,13 +323,22 @@ class Snapshot:
             # The profiler gets no arguments. Loaders name theirs `path`, and `runpy` uses `fname`.
             names = frame.f_locals if frame.f_code.co_flags & CO_OPTIMIZED else {}
             user = _file_user(frame, names.get("path", names.get("fname", imports.PROJECT)), name)
-        if user:
-            self._opens = user
-        elif called is _io.open:
+        if not user and called is _io.open:
             while frame.f_back and frame.f_globals.get("__package__") in ("pathlib", __package__):
                 frame = frame.f_back
-            if (module := frame.f_globals.get("__name__")) in imports.own:
-                self._opens = f"line {frame.f_lineno} of {module}"
+            user = frame if frame.f_globals.get("__name__") in imports.own else None
+        if user and (module := user.f_globals["__name__"]) in imports.own:
+            self._opens = f"line {user.f_lineno} of {module}"
+        elif user:
+            self._readers.add(module)
+
+    def _is_for_project(self, frame: FrameType) -> bool:
+        """Returns whether the project's code makes this call, even if a library runs that code."""
+        module = _importing(frame)
+        if module in self._readers and lookups.runs_loaded_code(frame, _import_frame(frame)):
+            self._opens = f"the module {module}"
+            return True
+        return module in imports.own
 
     def _is_draw(self, called: Any) -> bool:
         if called.__name__ in ("random", "getrandbits"):
@@ -366,9 +347,8 @@ class Snapshot:
 
     def _note(self, frame: FrameType, packages: set[str] | None = None) -> None:
         """Notes who asked for a value that varies: the project, or one more of `packages`."""
-        module = _importing(frame)
-        package = module.partition(".")[0]
-        if module in imports.own:
+        package = _importing(frame).partition(".")[0]
+        if self._is_for_project(frame):
             self._varies = True
         elif packages is not None and package not in sys.stdlib_module_names:
             packages.add(package)
@@ -393,12 +373,12 @@ class Snapshot:
         state = hash(_random.Random.getstate(generator))
         if called.__name__ == "getstate":
             if generator in self._generators:
-                self._states[state] = weakref.ref(generator)
-                self._note(frame)
-        elif source := self._states.get(state):
+                # The caller may keep the state, which determines all later numbers.
+                self._states.add(state)
+                self._note(frame, self._drawing)
+        elif state in self._states:
             self._generators.add(generator)
-            # Once an instance has reseeded both, a copy no longer matches its source.
-            self._note(frame, None if source() is generator else self._drawing)
+            self._note(frame, self._drawing)
         else:
             self._generators.discard(generator)
             self._note(frame)
@@ -418,9 +398,6 @@ class Snapshot:
         name = os.fsdecode(name) if isinstance(name, bytes) else name
         if self._order:
             self._order.note_variable(name)
-            # The function may set the variable before its import statement.
-            if self._is_late and name in imports.own_strings():
-                self._varies = True
         for package in packages - {"oncue", "oncue_entry"}:
             if isinstance(name, str):
                 self._variables.setdefault(name, (package, os.environ.get(name)))
@@ -445,8 +422,8 @@ class Snapshot:
         if self._plan:
             preload.write_warnings(self._plan)
             self._plan = None
-        elif order and self._varies:
-            preload.end_first_pass(order)
+        elif order and (self._varies or order.left):
+            preload.end_first_pass(order, self._varies)
 
     @contextlib.contextmanager
     def replaced(self, class_name: str, handler: object) -> Iterator[None]:

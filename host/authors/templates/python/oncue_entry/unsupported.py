@@ -81,6 +81,21 @@ def explain(error: BaseException) -> str | None:
     return None
 
 
+def add_notes(error: Exception, place: str, needs_environment: bool) -> None:
+    """Adds the lines that build.sh shows, which begin with "error:" or "help:"."""
+    message = error.msg if isinstance(error, SyntaxError) and error.filename else error
+    error.add_note(f"error: {place}{type(error).__name__}: {message}")
+    if reason := explain(error):
+        error.add_note(f"help: {reason}")
+    elif isinstance(error, ModuleNotFoundError):
+        error.add_note("help: packages go in requirements.txt, and must be pure Python")
+    elif needs_environment:
+        error.add_note(
+            "help: the build imports the project without grants.environment. If a variable "
+            "is missing, use os.getenv(NAME, DEFAULT): each instance reads it again."
+        )
+
+
 def check(module: str, codes: Sequence[CodeType]) -> None:
     """Fails if one of the project's modules starts a thread or a process."""
     names = {name for code in codes for name in code.co_names}
