@@ -89,7 +89,7 @@ def add_notes(error: Exception, place: str, needs_environment: bool) -> None:
         error.add_note(f"help: {reason}")
     elif isinstance(error, ModuleNotFoundError):
         error.add_note("help: packages go in requirements.txt, and must be pure Python")
-    elif needs_environment:
+    elif needs_environment and place:
         error.add_note(
             "help: the build imports the project without grants.environment. If a variable "
             "is missing, use os.getenv(NAME, DEFAULT): each instance reads it again."
