@@ -3,7 +3,7 @@
 use oncue_manager::api::{Edit, OriginalAction};
 use oncue_manager::contract::port::PutOptions;
 
-use crate::channels::{DEAD, Site};
+use crate::channels::{DEAD, Site, pair};
 use crate::values::name;
 
 fn delayed(delay: Option<u64>) -> PutOptions {

@@ -5,7 +5,6 @@ use oncue_manager::contract::channel::ResetChoice::{Resend, SetAside};
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::transfer::Transfer;
-use oncue_store::Store as _;
 use oncue_store::backup::Reader;
 use oncue_store::embedded::EmbeddedStore;
 

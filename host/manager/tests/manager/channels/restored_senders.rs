@@ -14,7 +14,7 @@ use oncue_store::doubt_rows::{CHANNEL_PROGRESS, INCOMING_CHANNELS};
 use oncue_store::embedded::EmbeddedOptions;
 
 use super::mismatches::{assert_stopped, restored};
-use super::{DEAD, Site, pair};
+use super::{DEAD, Site, options, pair};
 use crate::values::{name, plain};
 
 /// Restarts `site` after a repair that has lost its record in `namespace` of the manager `peer`.
