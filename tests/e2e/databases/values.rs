@@ -182,6 +182,8 @@ fn only_strings_are_read_as_text(scene: &Scene) {
 fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
     let run = |sql: &str, value: &str| scene.try_step(json!({ "sql": sql, "parameters": [value] }));
     let (large, noon) = ("integer:9007199254740993", "timestamp:2026-01-31T12:00:00");
+    let ahead = "timestamptz:2026-02-01T00:30:00+01:00";
+    let both_zones = "SELECT timestamp '2026-01-01' < $1 AND timestamptz '2026-02-01 00:00Z' > $1";
     let reused = "SELECT $1 * interval '1 day' > '1 hour' AND 0.3 + $1 - 1 = 0.3";
     for (sql, value, cast) in [
         ("SELECT 1000 / $1 > 333", "numeric:3", "$1::numeric"),
@@ -195,6 +197,14 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
         ("SELECT 0.3 + (@ $1) - 1 = 0.3", "integer:1", "$1::integer"),
         ("SELECT 0.3 + (+$1) - 1 = 0.3", "integer:1", "$1::integer"),
         (reused, "integer:1", "$1::integer"),
+        ("SELECT round($1) = 3", "text:2.50", "$1::numeric"),
+        (
+            "SELECT 7.5 > $1 AND 10 / $1 = 1",
+            "integer:6",
+            "$1::integer",
+        ),
+        (both_zones, ahead, "$1::timestamptz"),
+        ("SELECT date '2026-02-01' < $1", ahead, "$1::timestamp"),
         ("SELECT date '2026-01-31' < $1", noon, "$1::timestamp"),
     ] {
         let report = run(sql, value);
@@ -211,6 +221,9 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
         ("SELECT $1 * interval '1 day' = '2 days'", "integer:2"),
         ("SELECT 0.5::float8 + $1 = 2.5", "integer:2"),
         ("SELECT abs($1::float8) = $1", "integer:2"),
+        ("SELECT 7.5 > $1 AND 7.5 - $1 = 1.5", "integer:6"),
+        ("SELECT $1::date = '2026-02-01'", ahead),
+        ("SELECT CAST($1 AS float8) = 1.5", "numeric:1.5"),
         (
             "SELECT date '2026-01-31' = $1",
             "timestamptz:2026-01-31T00:00:00+01:00",
@@ -218,6 +231,13 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
     ] {
         assert_eq!(run(sql, value)["rows"], json!([["boolean:true"]]), "{sql}");
     }
+    let insert = "INSERT INTO days VALUES ($1) RETURNING day = '2026-02-01'";
+    let report = scene.run(json!([
+        "CREATE TABLE days (day date)",
+        { "sql": insert, "parameters": [ahead] },
+        "DROP TABLE days",
+    ]));
+    assert_eq!(report[1]["rows"], json!([["boolean:true"]]), "{report}");
 }
 
 fn results_and_errors_are_described(scene: &Scene) {

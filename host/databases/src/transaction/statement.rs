@@ -3,6 +3,7 @@
 mod bytes;
 mod inference;
 mod locks;
+mod placeholder;
 mod session;
 
 use std::time::Duration;

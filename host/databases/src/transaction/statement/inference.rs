@@ -6,8 +6,11 @@
 //! the statement's result, so the check costs no round trip. The caller must abort the transaction
 //! if the check fails, because the statement has already run.
 
+use std::cell::OnceCell;
+
 use oncue_core::sql::{Scalar, SqlError, Value};
 
+use super::placeholder::Placeholder;
 use super::server_error;
 
 /// The ids of `name`, `text`, `char` and `varchar` in `pg_type`.
@@ -17,13 +20,15 @@ const TEXT_ARRAY_TYPES: [u32; 4] = [1003, 1009, 1014, 1015];
 
 /// The types that can misread a number or a timestamp: the name, and the ids of the type and its
 /// array in `pg_type`.
-const NARROW_TYPES: [(&str, [u32; 2]); 7] = [
+const NARROW_TYPES: [(&str, [u32; 2]); 9] = [
     ("smallint", [21, 1005]),
     ("integer", [23, 1007]),
     ("bigint", [20, 1016]),
     ("real", [700, 1021]),
     ("float8", [701, 1022]),
+    ("numeric", [1700, 1231]),
     ("date", [1082, 1182]),
+    ("timestamp", [1114, 1115]),
     ("interval", [1186, 1187]),
 ];
 
@@ -33,7 +38,7 @@ const DATATYPE_MISMATCH: &str = "42804";
 /// Returns whether PostgreSQL could misread any of the values.
 pub(super) fn needs_check(values: &[Value]) -> bool {
     values.iter().any(|value| match value {
-        Value::Single(scalar) => sql_type(scalar).is_some(),
+        Value::Single(scalar) => sql_type(scalar).is_some() || is_number_as_text(scalar),
         Value::Array(items) => !items.is_empty(),
     })
 }
@@ -44,10 +49,10 @@ pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Op
     let mut parameters = values.iter().zip(inferred).enumerate();
     parameters.find_map(|(at, (value, &type_oid))| {
         let number = at + 1;
-        if let Some((cast, read_as)) = narrowed(value, type_oid, || spreads_type(sql, number)) {
+        if let Some((cast, read_as)) = narrowed(value, type_oid, sql, number) {
             let message = format!(
-                "parameter ${number} is a value of type {cast}, but PostgreSQL reads it as \
-                 {read_as} in this statement, which can change the result; write ${number}::{cast}"
+                "PostgreSQL reads parameter ${number} as {read_as} in this statement, which can \
+                 change the result; write ${number}::{cast} where it is first used"
             );
             return Some(server_error(DATATYPE_MISMATCH, message));
         }
@@ -64,65 +69,68 @@ pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Op
     })
 }
 
-/// Returns the type of `value` and the name of the inferred type, if that type loses precision or
-/// gives the value a unit. `spreads` returns whether that type can spread to other operands.
+/// Returns the cast that `value` needs and the name of the inferred type, if that type can change
+/// the result of `sql`. `number` is the parameter's number.
 fn narrowed(
     value: &Value,
     inferred: u32,
-    spreads: impl Fn() -> bool,
+    sql: &str,
+    number: usize,
 ) -> Option<(String, &'static str)> {
-    let (read_as, _) = NARROW_TYPES
+    let &(read_as, _) = NARROW_TYPES
         .iter()
         .find(|(_, ids)| ids.contains(&inferred))?;
     let (scalars, suffix) = match value {
         Value::Single(scalar) => (std::slice::from_ref(scalar), ""),
         Value::Array(items) => (&items[..], "[]"),
     };
-    let is_float = matches!(*read_as, "real" | "float8");
-    let misread = scalars.iter().find(|it| {
-        is_misread(it, read_as) || (is_float && matches!(it, Scalar::Integer(_)) && spreads())
+    // Most parameters have their own type, and need no search of the text.
+    let found = OnceCell::new();
+    let usage = || found.get_or_init(|| Placeholder::find(sql, number));
+    let misread = scalars.iter().find(|scalar| {
+        let is_lossy = || {
+            // A column would convert the value in the same way, but would refuse it as an interval.
+            is_misread(scalar, read_as)
+                && (read_as == "interval" || usage().is_reused || !usage().is_assigned())
+        };
+        (is_lossy() || changes_other_operands(scalar, read_as, sql, usage)) && !usage().is_cast()
     })?;
-    Some((format!("{}{suffix}", sql_type(misread)?), read_as))
+    let cast = match misread {
+        Scalar::Text(_) => "numeric",
+        // A `timestamptz` would be converted to the date in the session's zone.
+        Scalar::Timestamptz(_) if read_as == "date" && !usage().is_reused => "timestamp",
+        other => sql_type(other)?,
+    };
+    Some((format!("{cast}{suffix}"), read_as))
 }
 
-/// Returns whether reading the parameter `number` as a float can make an expression inexact that
-/// would be exact with an integer literal.
+/// Returns whether the type `read_as` suits `scalar`, but can change the expressions around it.
 ///
-/// That is so for `abs`, `@` and the prefix `+`. PostgreSQL has them for integers, but prefers the
-/// float variants. It is also so if the parameter is used again, because its first use fixes its
-/// type. A cast at the first use shows which type the author wants.
-fn spreads_type(sql: &str, number: usize) -> bool {
-    let placeholder = format!("${number}");
-    let mut uses = sql.match_indices(&placeholder).filter_map(|(at, _)| {
-        let (before, after) = (&sql[..at], &sql[at + placeholder.len()..]);
-        (!after.starts_with(|it: char| it.is_ascii_digit())).then_some((before, after))
-    });
-    let Some((before, after)) = uses.next() else {
-        return false;
-    };
-    let is_cast = |text: &str| {
-        let text = text.trim_start_matches(|it: char| it.is_whitespace() || it == ')');
-        text.starts_with("::")
-            || text
-                .get(..3)
-                .is_some_and(|it| it.eq_ignore_ascii_case("as "))
-    };
-    let (before, is_cast) = (before.to_ascii_lowercase(), is_cast(after));
-    let opening = |it: char| it.is_whitespace() || it == '(';
-    let operator = before.trim_end_matches(opening);
-    let is_prefix_plus = operator.strip_suffix('+').is_some_and(|left| {
-        left.trim_end()
-            .ends_with(['(', ',', '=', '<', '>', '+', '-', '*', '/'])
-    });
-    let is_abs = operator
-        .strip_suffix("abs")
-        .is_some_and(|left| !left.ends_with(|it: char| it.is_alphanumeric() || it == '_'));
-    let is_alone = after.trim_start().starts_with(')');
-    let is_absolute =
-        (is_abs && is_alone) || (operator.ends_with('@') && !operator.ends_with("<@"));
-    // A cast after the closing parenthesis applies to the function's result.
-    let is_own_cast = after.trim_start().starts_with("::");
-    ((is_absolute || is_prefix_plus) && !is_own_cast) || (!is_cast && uses.next().is_some())
+/// The first use of a parameter fixes its type for all other uses. PostgreSQL also prefers the
+/// float variant of a function, and a float makes a sum with a `numeric` inexact.
+fn changes_other_operands<'a>(
+    scalar: &Scalar,
+    read_as: &str,
+    sql: &str,
+    usage: impl Fn() -> &'a Placeholder<'a>,
+) -> bool {
+    match (scalar, read_as) {
+        (Scalar::Integer(_), "real" | "float8") => {
+            usage().is_reused || usage().is_in_integer_function()
+        }
+        // Only a division tells an integer from a `numeric`.
+        (Scalar::Integer(_), "numeric") => sql.contains('/') && usage().is_reused,
+        (Scalar::Text(_), "float8") => usage().is_in_numeric_function(),
+        (Scalar::Timestamptz(_), "timestamp" | "date") | (Scalar::Float(_), "real") => {
+            usage().is_reused
+        }
+        _ => false,
+    }
+}
+
+/// Returns whether `scalar` is a string that holds a number. Most kits send decimals as strings.
+fn is_number_as_text(scalar: &Scalar) -> bool {
+    matches!(scalar, Scalar::Text(text) if text.trim().parse::<f64>().is_ok())
 }
 
 /// Returns whether reading `scalar` as the type `read_as` can silently change a result.
@@ -133,7 +141,7 @@ fn is_misread(scalar: &Scalar, read_as: &str) -> bool {
         // Smaller integers are exact as floats, and `$1 * interval '1 day'` needs them.
         (Scalar::Integer(value), "real") => value.unsigned_abs() > 1 << f32::MANTISSA_DIGITS,
         (Scalar::Integer(value), "float8") => value.unsigned_abs() > 1 << f64::MANTISSA_DIGITS,
-        (Scalar::Numeric(_), _) => read_as != "date",
+        (Scalar::Numeric(_), _) => !matches!(read_as, "numeric" | "date" | "timestamp"),
         // Go has no date type, so it passes a date as midnight.
         (Scalar::Timestamp(text) | Scalar::Timestamptz(text), "date") => !is_midnight(text),
         _ => false,
