@@ -102,6 +102,18 @@ fn a_property_that_a_producer_set_does_not_reverse_a_group() {
 }
 
 #[test]
+fn a_producer_cannot_claim_an_earlier_position_in_a_group() {
+    let (_home, host) = with_queues();
+    let claim = format!("oncue-first-id={0} exact {0}", host.put("r", b"x"));
+    let id = done(
+        &host,
+        &["put", "q", "1", "--group", "g", "--property", &claim],
+    );
+    let shown = done(&host, &["-o", "json", "browse", "q"]);
+    assert!(shown.contains(id.trim()) && !shown.contains("oncue-first-id"));
+}
+
+#[test]
 fn a_failed_copy_is_redriven_if_it_has_the_lowest_id_of_its_group() {
     let (_home, host) = with_queues();
     let id = done(&host, &["put", "q", "1", "--group", "g"]);

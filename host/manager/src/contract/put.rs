@@ -99,9 +99,10 @@ pub(crate) const RESTORED: &str = "oncue-restored";
 ///
 /// An invalid trace context is dropped, because tracing must never make a put fail.
 ///
-/// The properties [`USER_ID`], [`EXCHANGE`], [`ROUTING_KEY`], [`OWN_EXPIRY`], [`OWN_PRIORITY`] and
-/// `oncue-restored` are dropped too. Readers trust these values, so a sender must not set them.
-/// They cause no error, because the sender may just have copied them from another message.
+/// The properties [`USER_ID`], [`EXCHANGE`], [`ROUTING_KEY`], [`OWN_EXPIRY`], [`OWN_PRIORITY`],
+/// `oncue-restored` and `oncue-first-id` are dropped too. Readers trust these values, so a sender
+/// must not set them. They cause no error, because the sender may just have copied them from
+/// another message.
 ///
 /// # Errors
 /// `invalid-message`, listing every invalid option.
@@ -121,6 +122,7 @@ pub fn build(
             OWN_EXPIRY,
             OWN_PRIORITY,
             RESTORED,
+            super::original_put::FIRST_ID,
         ];
         properties.retain(|(name, _)| !trusted.contains(&name.as_str()));
         super::trace_headers::clean(properties);
