@@ -182,8 +182,8 @@ fn warn_of_order(context: &Context, original: Option<&MessageJson>) {
         it.group.as_deref().or_else(in_transit)
     });
     if let Some(group) = group {
-        context.screen.say(&format!(
-            "warning: the copy does not keep the original's position in group \"{group}\", so it \
+        context.screen.warn_incomplete(&format!(
+            "the copy does not keep the original's position in group \"{group}\", so it \
              can be handled out of order. It goes behind the group's waiting messages, and does \
              not wait for the group's dead letters"
         ));
@@ -198,8 +198,8 @@ fn warn_of_headers(context: &Context, args: &ResendArgs, original: &MessageJson,
         let warning = "the original has expired, but its copy can still be handled";
         context.screen.warn_incomplete(warning);
     } else if original.expires.is_some() && args.fields.expiry.is_none() {
-        context.screen.say(
-            "warning: the copy does not inherit the original's expiry time, so it can be handled \
+        context.screen.warn_incomplete(
+            "the copy does not inherit the original's expiry time, so it can be handled \
              after that time. To limit its lifetime, resend with --expiry",
         );
     }
@@ -209,8 +209,8 @@ fn warn_of_headers(context: &Context, args: &ResendArgs, original: &MessageJson,
             && is_compression(property, encoding)
             && !chosen.any(|it| it == property)
         {
-            context.screen.say(&format!(
-                "warning: the copy has a new body, but keeps the content encoding {encoding:?}. \
+            context.screen.warn_incomplete(&format!(
+                "the copy has a new body, but keeps the content encoding {encoding:?}. \
              Consumers cannot read a body that is not in that encoding. To drop the encoding, \
              resend with --unset {property}"
             ));
@@ -245,8 +245,8 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
         .client
         .ask(request.json(&edit).when_unknown(unknown))?;
     for name in unmatched {
-        context.screen.say(&format!(
-            "warning: --unset \"{name}\" matches no property of the original message. The copy \
+        context.screen.warn_incomplete(&format!(
+            "--unset \"{name}\" matches no property of the original message. The copy \
              may still have the property that you meant to remove. Names are case-sensitive; \
              check the copy's properties"
         ));
