@@ -189,6 +189,31 @@ fn accept_loss_renews_the_origin_unless_another_host_is_the_owner() {
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn accept_loss_applies_although_another_host_claims_the_store_first() {
+    let (database, homes) = (Database::start(), [(); 3].map(|()| Dirs::new()));
+    let url = database.url();
+    let dead = join(&homes[0], &url, "a", &["--store-lease", "8s"]);
+    owner([&dead]);
+    dead.define_plain("orders");
+    let before: MessageId = dead.put("orders", b"order").parse().unwrap();
+    dead.kill();
+
+    let flagged = join(&homes[1], &url, "b", &["--accept-loss", "--paused"]);
+    until("the wait for the lease", || {
+        flagged.log().contains("--paused has not taken effect")
+    });
+    flagged.freeze();
+    let other = join(&homes[2], &url, "c", &[]);
+    owner([&other]);
+    flagged.signal("CONT");
+    owner([&flagged]);
+    let after: MessageId = flagged.put("orders", b"order").parse().unwrap();
+    assert_ne!(after.origin, before.origin);
+    assert_eq!(flagged.depth("orders"), 2);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn accept_loss_keeps_only_a_copy_with_lost_commits_even_if_the_loss_was_not_yet_detected() {
     let primary = Database::start();
     let standby = primary.standby();

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use oncue_core::canary::canary;
 use parking_lot::Mutex;
 
+use super::Ending;
 use super::database::{Claim, Connection, Entry, State, describe_missing_tail, position_after};
 use super::mark::Mark;
 use super::member::Member;
@@ -123,6 +124,36 @@ impl SharedLog {
         let what = format!("host \"{name}\" found that {what}");
         let last_accepted = self.mark().unwrap_or_default().loss_accepted;
         self.connection.lock().record_loss(&what, last_accepted)
+    }
+
+    /// Applies `--accept-loss` to a poll of the store. Returns `true` if this has recorded a loss,
+    /// so that `state` is out of date.
+    ///
+    /// The record stops a host that has claimed the store without the flag. This host then accepts
+    /// the loss as if it had detected it.
+    pub(crate) fn declare_loss(&self, state: &State) -> io::Result<bool> {
+        let mut declared = self.member.host_state.lock().declared_loss;
+        let ending = declared.observe(state, self.member.nonce());
+        let is_overtaken = ending == Some(Ending::Overtaken);
+        if is_overtaken {
+            let name = &self.member.identity().name;
+            let what = format!("host \"{name}\" was started with --accept-loss");
+            (self.connection.lock()).record_loss(&what, state.loss_accepted)?;
+            tracing::warn!(
+                "another host has claimed the store without the precautions for lost commits, and \
+                 may already have handled messages. This host now takes over and applies them"
+            );
+        } else if ending.is_some() {
+            tracing::warn!(
+                "another host is using the store, so --accept-loss declares no new loss of \
+                 commits. If the database has lost commits that no host has reported, stop all \
+                 hosts, and start one of them with the flag"
+            );
+        }
+        let mut host_state = self.member.host_state.lock();
+        host_state.declared_loss = declared;
+        host_state.accepts_loss |= is_overtaken;
+        Ok(is_overtaken)
     }
 
     /// Checks whether the database has lost commits. Returns `true` if this host may go on to take

@@ -282,20 +282,14 @@ impl Follower {
 
     fn poll(&mut self) -> io::Result<State> {
         let member = &self.log.member;
-        let state = self.log.poll()?;
+        let mut state = self.log.poll()?;
+        if self.copy.options.accept_loss && self.log.declare_loss(&state)? {
+            state = self.log.poll()?;
+        }
         let lease = &state.lease;
         self.candidate
             .observe(Some(lease), member.clock.stopwatch());
         self.candidate.check_length(lease, member);
-        if self.copy.options.accept_loss
-            && (member.host_state.lock().declared_loss).observe(lease, member.nonce())
-        {
-            tracing::warn!(
-                "another host is using the store, so --accept-loss declares no new loss of \
-                 commits. If the database has lost commits that no host has reported, stop all \
-                 hosts, and start one of them with the flag"
-            );
-        }
         if lease.epoch == 0 && state.base.is_none() && state.is_base_begun {
             return Err(io::Error::other(
                 "a restore into the store has not finished; wait for it to finish, or run the \
