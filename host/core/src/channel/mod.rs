@@ -167,11 +167,8 @@ pub struct Progress {
     /// back to an earlier batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub abandoned: Option<u64>,
-    /// Whether the sender has gone back to an earlier state and has sent nothing since the reset.
-    /// Its next messages may repeat work that it has forgotten.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub may_repeat: bool,
-    /// The last time that the channel sent a batch that may duplicate forgotten messages.
+    /// The last time that the channel became able to repeat messages that the store has forgotten,
+    /// or sent one that predates a restore or a repair.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_repeat: Option<Timestamp>,
 }

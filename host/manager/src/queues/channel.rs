@@ -200,7 +200,12 @@ impl Channel {
         queue: QueueName,
     ) -> Result<Self, StoreError> {
         let row = read_row::<Progress>(shared.store.as_ref(), SENT, &name)?;
-        let progress = row.map(|(progress, _)| progress).unwrap_or_default();
+        let (is_new, now) = (row.is_none(), shared.now());
+        let mut progress = row.map(|(progress, _)| progress).unwrap_or_default();
+        // Both ends may have gone back to a time before this channel was first defined.
+        if is_new && super::lost_marks::recent_loss(shared.store.as_ref(), now)?.is_some() {
+            progress.last_repeat = Some(now);
+        }
         let (owner, first_id) = (shared.new_owner(), shared.store.next_id());
         let mut held = Vec::new();
         for id in progress.in_doubt.iter().flat_map(|batch| &batch.members) {

@@ -48,6 +48,14 @@ pub(crate) fn record_loss(now: Timestamp) -> StateWrite {
     write_time(KEY.to_owned(), now)
 }
 
+/// Returns the time of the latest loss, if its effects are still reported.
+pub(crate) fn recent_loss(
+    store: &dyn Store,
+    now: Timestamp,
+) -> Result<Option<Timestamp>, StoreError> {
+    Ok(read_time(store, KEY)?.filter(|it| now.since(*it) < REPORTED_FOR))
+}
+
 /// Returns whether a request is the first that the handler of `queue` sends after a recent loss,
 /// and records that it has been sent.
 pub(crate) fn is_first_after_loss(
@@ -55,7 +63,7 @@ pub(crate) fn is_first_after_loss(
     queue: &QueueName,
     now: Timestamp,
 ) -> Result<bool, StoreError> {
-    let Some(loss) = read_time(store, KEY)?.filter(|it| now.since(*it) < REPORTED_FOR) else {
+    let Some(loss) = recent_loss(store, now)? else {
         return Ok(false);
     };
     let key = format!("{KEY}/{queue}");

@@ -237,7 +237,7 @@ impl ChannelTable {
             });
             duplicates = is_recent(progress.last_repeat).then(|| {
                 format!(
-                    "queue manager \"{peer}\" may have received duplicates from here. After a \
+                    "queue manager \"{peer}\" may receive duplicates from here. After a \
                      restore or a repair, handlers, consumers, schedules and redrives can repeat \
                      messages that were already delivered, and neither end can identify them"
                 )

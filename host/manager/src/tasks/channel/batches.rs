@@ -165,7 +165,10 @@ impl Sender<'_> {
         let (set_aside, next): (Vec<_>, Vec<_>) = taken
             .into_iter()
             .partition(|it| dead.contains(&it.header.id.sequence));
-        self.note_repeats(&mut progress, &next);
+        let store = &*self.shared.store;
+        if (next.iter()).any(|it| lost_marks::predates_loss(store, &it.header)) {
+            progress.last_repeat = Some(self.shared.now());
+        }
         progress.in_doubt = (!next.is_empty()).then(|| InDoubt {
             position: Position {
                 origin: self.channel.origin(),
@@ -185,17 +188,6 @@ impl Sender<'_> {
         let metrics = &self.shared.metrics;
         metrics.dead_letters(DeadLetterReason::Undeliverable, dead.len() as u64);
         Ok(next)
-    }
-
-    /// Records in `progress` that `batch` may duplicate messages that the store has forgotten.
-    ///
-    /// The output of a restored message cannot be identified, so the first batch after the reset
-    /// stands for all such output.
-    fn note_repeats(&self, progress: &mut Progress, batch: &[Message]) {
-        let is_old = |it: &Message| lost_marks::predates_loss(&*self.shared.store, &it.header);
-        if !batch.is_empty() && (progress.may_repeat || batch.iter().any(is_old)) {
-            (progress.may_repeat, progress.last_repeat) = (false, Some(self.shared.now()));
-        }
     }
 
     fn delivered(&self, done: &[Message], rest: &[Message]) {

@@ -53,7 +53,10 @@ impl Sender<'_> {
                 if choice == ResetChoice::SetAside {
                     set_aside = self.set_doubtful_aside(&mut held, &stop).await?;
                 }
-                progress.may_repeat |= self.doubts_backlog(&stop);
+                if self.doubts_backlog(&stop) {
+                    // Repeated output and forwarded puts have new ids, so none is recognised.
+                    progress.last_repeat = Some(self.shared.now());
+                }
                 if let Some(theirs) = &stop.seen {
                     progress.accept(self.channel.origin(), theirs);
                 } else if self.channel.awaits_reset()

@@ -14,7 +14,7 @@ use oncue_store::doubt_rows::{CHANNEL_PROGRESS, INCOMING_CHANNELS};
 use oncue_store::embedded::EmbeddedOptions;
 
 use super::mismatches::{assert_stopped, restored};
-use super::{DEAD, Site, options, pair};
+use super::{DEAD, Site, URL, define, options, pair};
 use crate::values::{name, plain};
 
 /// Restarts `site` after a repair that has lost its record in `namespace` of the manager `peer`.
@@ -105,7 +105,7 @@ fn a_reset_sets_aside_what_a_handler_has_put_since_the_restore() {
 }
 
 #[test]
-fn output_after_a_restored_senders_reset_raises_an_alarm() {
+fn a_restored_senders_reset_raises_an_alarm() {
     let (mut paris, mut berlin) = pair();
     paris.order("one", &mut berlin);
     paris.stop();
@@ -119,9 +119,6 @@ fn output_after_a_restored_senders_reset_raises_an_alarm() {
     assert_eq!(again.reset(SetAside), 1);
     let mut again = again.restart();
     again.send_to(&mut berlin);
-    assert!(!warns_of_duplicates(&mut again, 1_000));
-    again.order("repeated", &mut berlin);
-    let mut again = again.restart();
     assert!(warns_of_duplicates(&mut again, 1_000));
     assert!(!warns_of_duplicates(&mut again, 3_600_000));
     again.order("new", &mut berlin);
@@ -129,6 +126,16 @@ fn output_after_a_restored_senders_reset_raises_an_alarm() {
     assert_eq!(again.redrive(), 1);
     again.send_to(&mut berlin);
     assert!(warns_of_duplicates(&mut again, 1_000));
+}
+
+#[test]
+fn a_channel_that_is_defined_soon_after_a_restore_raises_an_alarm() {
+    for (wait, is_raised) in [(1_000, true), (7 * 24 * 3_600_000, false)] {
+        let mut again = restored(&Site::new("paris"));
+        again.rig.advance(wait);
+        define(&mut again.rig, "berlin", &[("url", URL)]).unwrap();
+        assert_eq!(warns_of_duplicates(&mut again, 1_000), is_raised);
+    }
 }
 
 /// Lets `millis` pass, and returns whether the alarm `channel-duplicates` is raised.
