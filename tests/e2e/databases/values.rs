@@ -184,6 +184,7 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
     let (large, noon) = ("integer:9007199254740993", "timestamp:2026-01-31T12:00:00");
     let ahead = "timestamptz:2026-02-01T00:30:00+01:00";
     let both_zones = "SELECT timestamp '2026-01-01' < $1 AND timestamptz '2026-02-01 00:00Z' > $1";
+    let outer_cast = "SELECT (0.5::float8 * $1)::numeric > 0 AND 0.3 + $1 - 1 = 0.3";
     let reused = "SELECT $1 * interval '1 day' > '1 hour' AND 0.3 + $1 - 1 = 0.3";
     for (sql, value, cast) in [
         ("SELECT 1000 / $1 > 333", "numeric:3", "$1::numeric"),
@@ -197,6 +198,7 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
         ("SELECT 0.3 + (@ $1) - 1 = 0.3", "integer:1", "$1::integer"),
         ("SELECT 0.3 + (+$1) - 1 = 0.3", "integer:1", "$1::integer"),
         (reused, "integer:1", "$1::integer"),
+        (outer_cast, "integer:1", "$1::integer"),
         ("SELECT round($1) = 3", "text:2.50", "$1::numeric"),
         (
             "SELECT 7.5 > $1 AND 10 / $1 = 1",
@@ -237,7 +239,7 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
         { "sql": insert, "parameters": [ahead] },
         "DROP TABLE days",
     ]));
-    assert_eq!(report[1]["rows"], json!([["boolean:true"]]), "{report}");
+    assert_eq!(report[1]["rows"], json!([["boolean:true"]]), "{report:?}");
 }
 
 fn results_and_errors_are_described(scene: &Scene) {

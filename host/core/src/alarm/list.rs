@@ -316,8 +316,8 @@ alarms! {
     /// Within the last hour, a channel has been reset or defined after a restore or a repair, or
     /// has sent a message from before one.
     ChannelDuplicates = "channel-duplicates",
-        "at the receiving queue manager, check the messages that have arrived since the restore for \
-         duplicates, which have new ids. Keep checking until every restored message has been \
+        "at the receiving queue manager, check the messages that have arrived since the restore \
+         for duplicates, which have new ids. Keep checking until every restored message has been \
          handled here, including the delayed ones. This alarm clears after an hour";
 }
 

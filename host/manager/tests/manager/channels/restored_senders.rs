@@ -133,7 +133,7 @@ fn a_channel_that_is_defined_soon_after_a_restore_raises_an_alarm() {
     for (wait, is_raised) in [(1_000, true), (7 * 24 * 3_600_000, false)] {
         let mut again = restored(&Site::new("paris"));
         again.rig.advance(wait);
-        define(&mut again.rig, "berlin", &[("url", URL)]).unwrap();
+        define(&mut again.rig, "berlin", &[URL]).unwrap();
         assert_eq!(warns_of_duplicates(&mut again, 1_000), is_raised);
     }
 }
