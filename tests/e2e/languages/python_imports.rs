@@ -12,7 +12,13 @@ const IMPORT: &str = "from oncue_entry.snapshot import Snapshot\n\
     snapshot.add('OnMessage')";
 
 /// Libraries that the projects can import.
-const LIBRARIES: [(&str, &str); 22] = [
+const LIBRARIES: [(&str, &str); 24] = [
+    (
+        "lazy",
+        "import functools, os\n@functools.cache\ndef __getattr__(name): return os.getenv(name)",
+    ),
+    // This one stands in for a tested library.
+    ("h11", "import tickets"),
     ("keeper", "import random\nSTATE = random.getstate()"),
     ("extender", "import conf\nconf.extra = 'added'"),
     ("runner", "import runpy\nIT = runpy.run_path('local.py')"),

@@ -373,3 +373,41 @@ fn a_project_file_that_a_package_runs_belongs_to_the_project() {
         is_refused(&project("1", &format!("def late(): {at_top}")), &refusal);
     }
 }
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn code_that_a_function_import_runs_leaves_nothing_in_the_snapshot() {
+    require(&["python3"]);
+    for lines in [
+        "import lazy\ndef late():\n from lazy import STAGE\n return STAGE == 'live'",
+        "seen = []\ndef __getattr__(name):\n seen.append(name)\n raise AttributeError(name)\n\
+        def never():\n from app import A\n\
+        def late(): return not {'A', 'ONCUE_FROZEN_PACKAGES'} & set(seen)",
+        "import sys\nseen = []\nclass Hook:\n def find_spec(name, *_): seen.append(name)\n\
+        sys.meta_path.insert(0, Hook)\ndef never():\n import absent\n\
+        def late(): return 'absent' not in seen",
+    ] {
+        holds_in_any_project(lines, "late()");
+    }
+    holds_in_any_project("def late():\n import h11", "'tickets' not in preloaded");
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_lazy_module_runs_in_the_instance() {
+    require(&["python3"]);
+    for (name, check) in [
+        ("modes", "not hasattr(os, 'mode') and it.os.mode == 'dry'"),
+        ("scanner", "it.SET == ['STAGE']"),
+    ] {
+        for rest in [String::new(), format!("def late():\n import {name}")] {
+            let lines = format!(
+                "import importlib.util as util, sys\nspec = util.find_spec('{name}')\n\
+                spec.loader = loader = util.LazyLoader(spec.loader)\n\
+                sys.modules['{name}'] = it = util.module_from_spec(spec)\n\
+                loader.exec_module(it)\n{rest}"
+            );
+            holds_in_any_project(&lines, check);
+        }
+    }
+}

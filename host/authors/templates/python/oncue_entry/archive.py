@@ -10,7 +10,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 
 from . import files, lookups
-from .imports import KIT, PROJECT, compiled, own
+from .imports import KIT, PROJECT, compiled, has_run, own, variables_of
 
 # The limit for all files together, after compression.
 MAX_BYTES = 32 << 20
@@ -44,7 +44,7 @@ def _has_distributions(folder: str) -> bool:
 def package_folders() -> list[str]:
     """Returns the folders from which the project has imported installed packages, and the folder
     with its requirements, which a handler can also find by a search, as for entry points."""
-    paths = [vars(module).get("__file__") or "" for module in _modules()]
+    paths = list(_imported_files())
     paths += (spec.origin or "" for spec in compiled.values())
     # componentize-py mounts the project at /0, and each folder of packages at the next number.
     folders = (it for it in sys.path if it[1:].isdigit() and f"{it}/" != PROJECT)
@@ -56,8 +56,9 @@ def package_folders() -> list[str]:
     ]
 
 
-def _modules() -> list[object]:
-    return [module for module in list(sys.modules.values()) if hasattr(module, "__dict__")]
+def _imported_files(is_wanted: Callable[[str], bool] = bool) -> set[str]:
+    modules = [module for name, module in list(sys.modules.items()) if is_wanted(name)]
+    return {variables_of(it).get("__file__") or "" for it in modules}
 
 
 def _walk(path: str) -> Iterator[str]:
@@ -72,7 +73,8 @@ def pack() -> None:
     """Copies the files. The sources of modules that are already imported are only listed."""
     for prepare in before_packing:
         prepare()
-    imported = {vars(module).get("__file__") for module in _modules()}
+    # A lazy module still needs its source.
+    imported = _imported_files(has_run)
     tops = [*(folder.rstrip("/") for folder in KIT), f"{PROJECT}out/time-zones"]
     for folder in (STANDARD_LIBRARY, *package_folders()):
         tops += (f"{folder}/{name}" for name in os.listdir(folder) if name not in UNUSED)
@@ -107,8 +109,8 @@ def _entries(folder: str) -> list[str] | None:
 def list_project() -> None:
     """Records the names of the project's files, so that a search does not silently miss them.
     Call it after `pack`, whose files it does not replace."""
-    imported = {vars(module).get("__file__") for module in _modules()}
-    imported.update(spec.origin for spec, _ in own.values())
+    imported = _imported_files()
+    imported.update(spec.origin or "" for spec, _ in own.values())
     # The search is breadth-first, so that the limit affects the deepest folders.
     paths, remaining = deque(_entries(PROJECT.rstrip("/")) or ()), MAX_NAMES
     while paths:

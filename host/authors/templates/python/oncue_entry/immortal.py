@@ -19,7 +19,8 @@ ENTRY = struct.Struct("<II")
 HEADER = struct.Struct("<II")
 VERSION = (3, 14)
 MIN_IMMORTAL, IMMORTAL = 1 << 30, 5 << 28
-PLAIN = (str, tuple, dict, FunctionType, CodeType, list, int, ModuleType)
+PLAIN = set(map(id, (str, tuple, dict, FunctionType, CodeType, list, int, ModuleType)))
+BASES_OF, VARIABLES_OF = vars(type)["__mro__"].__get__, vars(type)["__dict__"].__get__
 # The ids of sections in a component and in a core module, and the opcode of a segment's offset.
 CORE_MODULE, COMPONENT, DATA, I32_CONST = 1, 4, 11, 0x41
 
@@ -56,9 +57,11 @@ def _reachable() -> Iterator[object]:
 def _must_die(item: object) -> bool:
     """Returns whether a program could notice that the object is never freed."""
     kind = type(item)
-    if kind in PLAIN or issubclass(kind, type):
+    # Comparing or hashing a class, or looking up its attributes, could run its metaclass's code.
+    if id(kind) in PLAIN or issubclass(kind, type):
         return False
-    return hasattr(kind, "__del__") or weakref.getweakrefcount(item) > 0
+    has_finalizer = any("__del__" in VARIABLES_OF(it) for it in BASES_OF(kind))
+    return has_finalizer or weakref.getweakrefcount(item) > 0
 
 
 def record() -> None:

@@ -26,11 +26,14 @@ LOAD = vars(sys.modules["_frozen_importlib"])["_load_unlocked"].__code__
 TESTED = {"annotated_types", "pydantic", "pydantic_core", "pydantic_settings", "typing_inspection"}
 TESTED |= {"boto3", "botocore", "jmespath", "s3transfer", "dateutil", "pytz", "six"}
 TESTED |= {"anyio", "certifi", "charset_normalizer", "h11", "httpcore", "httpx", "idna"}
+TESTED |= {"et_xmlfile", "sniffio"}
 TESTED |= {"jwt", "marshmallow", "openpyxl", "redis", "requests", "sqlalchemy", "urllib3"}
 # These packages are harmless to import.
 STABLE = {*TESTED, *sys.stdlib_module_names, "oncue", "oncue_entry", "wit_world"}
 STABLE |= {"componentize_py_async_support", "componentize_py_runtime", "componentize_py_types"}
 STABLE |= {"typing_extensions"}
+# The prefixes of the module names under which the standard library runs generated code.
+GENERATED = ("_sysconfigdata", "namedtuple_")
 # These names and their attributes are harmless to read and call. `ImportOrder` follows environment
 # variables and the configuration of loggers separately.
 HARMLESS = set(
@@ -155,7 +158,7 @@ class Source:
     def __init__(self, module: str) -> None:
         spec: Any = imports.own[module][0]
         self.package: str = spec.parent
-        self.tree = ast.parse(spec.loader.get_data(spec.origin))
+        self.tree = imports.parse(spec)
         # The full names that each imported name may have, and the definitions of each other name.
         self.imported: dict[str, set[str]] = defaultdict(set)
         self.defined: dict[str, list[Definition]] = defaultdict(list)
@@ -210,8 +213,12 @@ class Effects:
         yield from ((source, it) for it in source.defined.get(name, ()))
         paths = set(source.imported.get(name, ()))
         for module in (it.removesuffix(".*") for it in source.imported.get("*", ())):
-            is_known = module in sys.modules and module not in imports.own
-            if not is_known or name in dir(sys.modules[module]):
+            found = sys.modules.get(module)
+            variables = imports.variables_of(found)
+            is_known = module not in imports.own and not imports.is_lazy(found)
+            if _package(module) in STABLE and imports.has_run(module) and "__all__" in variables:
+                is_known = module not in imports.own
+            if not is_known or name in variables or name in variables.get("__all__", ()):
                 paths.add(f"{module}.{name}")
         for path in (".".join([it, *rest]) for it in paths):
             owners = [it for it in imports.lineage(path) if it in imports.own]
@@ -329,6 +336,20 @@ def _depends_on_log_settings(frame: FrameType) -> bool:
     return False
 
 
+def is_untested(frame: FrameType, is_in_library: bool) -> bool:
+    """Returns whether a frame runs code of the project or of an untested package."""
+    module = frame.f_globals.get("__name__")
+    if module in imports.own:
+        return True
+    # Outside an import, this is the code of a lazy module, or code that was passed to `exec`.
+    if frame.f_code.co_name == "<module>" and not is_in_library:
+        return True
+    if _package(module) in STABLE or _package(module).startswith(GENERATED):
+        return False
+    # Libraries generate functions that belong to no module.
+    return not is_in_library or module in sys.modules
+
+
 def _is_library(spec: ModuleSpec) -> bool:
     # A folder of the project without `__init__.py` has no code, so it is not in `imports.own`.
     folders = [f"{it}/" for it in spec.submodule_search_locations or ()]
@@ -348,6 +369,8 @@ class ImportOrder:
         self.affected: set[str] = set()
         # The modules that a function imports and that are left to the instance.
         self.left: set[str] = set()
+        # Whether this pass has run code too early, so that it must not become the snapshot.
+        self.is_tainted = False
         # While the imports in functions run, this returns the effects that may precede a module's.
         self.effects_before: Callable[[str], set[str]] | None = None
         # The modules that must be in the snapshot, even if they would be deferred.
@@ -370,6 +393,9 @@ class ImportOrder:
     def note_call(self, frame: FrameType) -> None:
         """Handles the start of a Python function or of a module's code."""
         code, module = frame.f_code, frame.f_globals.get("__name__")
+        if self.effects_before and is_untested(frame, self._is_in_library()):
+            self.is_tainted = True
+            self._defer()
         if code is LOAD:
             self._begin(frame.f_locals["spec"], frame)
         elif module in imports.own:

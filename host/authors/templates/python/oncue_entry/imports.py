@@ -5,13 +5,13 @@ import ast
 import contextlib
 import dis
 import importlib
-import os
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from inspect import CO_COROUTINE
 from os.path import dirname, normpath
 from types import CodeType, ModuleType
+from typing import Any
 
 from . import unsupported
 
@@ -63,14 +63,49 @@ ABSENT = object()
 # package whose parent is not imported.
 UNREADABLE = (KeyError, SyntaxError)
 
-# The search path before the project has run. `Snapshot` fills it in.
+# The search path and the finders before the project has run. `Snapshot` fills them in.
 INITIAL_PATH: list[str] = []
+INITIAL_FINDERS: list[Any] = []
 # The project's own modules, by name: how each was found, and its code.
 own: dict[str, tuple[ModuleSpec, CodeType]] = {}
 # The library modules that the build has compiled for an instance to import.
 compiled: dict[str, ModuleSpec] = {}
 # While `preload` imports a library, the modules that it tried to import but that must not run yet.
 refused: list[str] | None = None
+
+
+def variables_of(module: object) -> dict[str, Any]:
+    """Returns a module's variables. `vars`, `dir` and `getattr` could run a lazy module's code."""
+    if issubclass(type(module), ModuleType):
+        return vars(ModuleType)["__dict__"].__get__(module)
+    return {}
+
+
+def has_run(name: str) -> bool:
+    """Returns whether a module has surely run, unlike one that `LazyLoader` has only prepared."""
+    return type(sys.modules.get(name)) is ModuleType
+
+
+def is_lazy(module: object) -> bool:
+    """Returns whether a module may have attributes that are not among its variables."""
+    return type(module) is not ModuleType or "__getattr__" in variables_of(module)
+
+
+def parse(spec: ModuleSpec) -> ast.Module:
+    """Parses a module's source. The project may have replaced the loader in `spec`."""
+    path = spec.origin or ""
+    return ast.parse(SourceFileLoader(spec.name, path).get_data(path))
+
+
+@contextlib.contextmanager
+def without_hooks() -> Iterator[None]:
+    """Hides the kit's own imports from the finders that the project and its libraries added."""
+    finders, sys.meta_path = sys.meta_path, list(INITIAL_FINDERS)
+    try:
+        yield
+    finally:
+        finders += (it for it in sys.meta_path if it not in INITIAL_FINDERS)
+        sys.meta_path = finders
 
 
 def _release(name: str, code: CodeType) -> CodeType:
@@ -226,13 +261,11 @@ class Binding:
         found = {name: module for name, module in found.items() if module is not None}
         parent, _, name = self._path.rpartition(".")
         if issubclass(type(module := found.get(parent)), ModuleType):
-            # `vars` and `getattr` could run the code of a lazy module.
-            variables = object.__getattribute__(module, "__dict__")
+            variables = variables_of(module)
             public = variables.get("__all__", [it for it in variables if not it.startswith("_")])
-            is_lazy = "__getattr__" in variables or type(module) is not ModuleType
             for it in public if name == "*" else [name]:
                 # An attribute that is computed on demand may be different each time.
-                if it in variables or (is_lazy and self._is_complete):
+                if it in variables or (is_lazy(module) and self._is_complete):
                     found[f"{parent}:{it}"] = variables.get(it, object())
         return found
 
@@ -258,7 +291,7 @@ def _locate(name: str) -> Iterator[ModuleSpec]:
     path = None
     for part in lineage(name):
         if part in sys.modules:
-            path = getattr(sys.modules[part], "__dict__", {}).get("__path__")
+            path = variables_of(sys.modules[part]).get("__path__")
         elif spec := Finder().find_spec(part, path):
             yield spec
             path = spec.submodule_search_locations
@@ -276,7 +309,7 @@ def find_own_modules() -> None:
     while unseen := own.keys() - seen:
         seen |= unseen
         for spec in [own[it][0] for it in sorted(unseen)]:
-            for name in _possible_imports(ast.parse(spec.loader.get_data(spec.origin)), spec):
+            for name in _possible_imports(parse(spec), spec):
                 with contextlib.suppress(*UNREADABLE):
                     list(_locate(name))
 
@@ -289,7 +322,7 @@ def keep_skipped_imports() -> None:
         with contextlib.suppress(*UNREADABLE):
             if not names:
                 spec = unread.pop()
-                names += _possible_imports(ast.parse(spec.loader.get_data(spec.origin)), spec)
+                names += _possible_imports(parse(spec), spec)
                 continue
             for spec in _locate(names.pop()):
                 if spec.name not in seen and isinstance(spec.loader, SourceFileLoader):
@@ -343,7 +376,7 @@ def _maxsize_lines(code: CodeType, names: set[str]) -> Iterator[int]:
 def uses_of_maxsize() -> Iterator[str]:
     """Yields the file and line of each use of `sys.maxsize` in the project's modules."""
     for name, (_, code) in sorted(own.items()):
-        variables = getattr(sys.modules.get(name), "__dict__", {})
+        variables = variables_of(sys.modules.get(name))
         names = {"sys", *(key for key, value in variables.items() if value is sys)}
         codes = [it for it in (code, *_functions(code)) if "maxsize" in it.co_names]
         for line in sorted({line for it in codes for line in _maxsize_lines(it, names)}):
@@ -411,5 +444,6 @@ def import_for_libraries() -> None:
 
 def import_encodings() -> None:
     """Imports the usual encodings."""
-    for encoding in ENCODINGS.split():
-        importlib.import_module(f"encodings.{encoding}")
+    with without_hooks():
+        for encoding in ENCODINGS.split():
+            importlib.import_module(f"encodings.{encoding}")

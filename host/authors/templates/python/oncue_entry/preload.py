@@ -5,6 +5,9 @@ The first pass of the build runs the project and the imports in its functions, a
 does to libraries cannot be undone. So that pass only writes a plan, and `build.sh` starts a fresh
 interpreter, which compiles the deferred modules but never runs them. If a library fails to import
 there, the plan defers it and the pass is repeated, so no failed import is in a snapshot.
+
+A function's import can run code without loading a module, as through a module's `__getattr__` or an
+import hook. A pass in which it runs any code of the project or of an untested package is discarded.
 """
 
 import ast
@@ -49,7 +52,7 @@ class _EffectsAnywhere(Effects):
         """Yields each effect, with the modules that are surely imported before it."""
         for name in imports.own:
             source = self.source(name)
-            if name not in sys.modules:
+            if not imports.has_run(name):
                 source.certain_imports.clear()
             for node, loaded in imports.statements(source.tree, source.package):
                 yield from ((it, loaded) for it in self._of(source, node, is_called=True))
@@ -78,6 +81,9 @@ def try_late_imports(order: ImportOrder, varies: bool) -> None:
         return inherited | deferred | {it for it, loaded in effects if module not in loaded}
 
     order.effects_before, had_asyncio = effects_before, "asyncio" in sys.modules
+    # A lazy module runs in the instance, so a further pass must compile what it imports.
+    if not all(map(imports.has_run, imports.own.keys() & sys.modules.keys())):
+        order.is_tainted = True
     imports.import_for_functions()
     # A coroutine needs its event loop before it reaches an import statement.
     if "asyncio" in sys.modules and not had_asyncio and imports.has_coroutines():
@@ -137,7 +143,8 @@ def _import_libraries(plan: Plan) -> set[str]:
     """Imports the modules that are not deferred, and returns those that have to be."""
     failed: set[str] = set()
     for name in plan.libraries:
-        if name in plan.deferred:
+        # Importing a lazy module again would run it.
+        if name in plan.deferred or name in sys.modules:
             continue
         imports.refused = []
         try:
@@ -159,8 +166,10 @@ def run(plan: Plan) -> None:
         if source.startswith(imports.PROJECT) and not source.startswith(imports.KIT):
             imports.keep(name, source)
     imports.refused = []
-    for name in plan.required:
-        importlib.import_module(name)
+    with imports.without_hooks():
+        for name in plan.required:
+            if name not in sys.modules:
+                importlib.import_module(name)
     imports.refused = None
     plan.deferred.difference_update(sys.modules)
     if native := sorted(plan.native & plan.deferred):

@@ -42,7 +42,8 @@ def seal(kit_modules: set[str], end_pass: Callable[[], None], warm_up: Callable[
     for package in (wit_world.exports, wit_world.imports):
         for name in os.listdir(package.__path__[0]):
             if name.endswith(".py") and name != "__init__.py":
-                importlib.import_module(f"{package.__name__}.{name.removesuffix('.py')}")
+                with imports.without_hooks():
+                    importlib.import_module(f"{package.__name__}.{name.removesuffix('.py')}")
     # One write for each line, instead of one for each part of a `print`.
     stream: Any
     for stream in (sys.__stdout__, sys.__stderr__):

@@ -21,7 +21,7 @@ from types import CodeType, FrameType
 from typing import Any
 
 from . import exits, files, imports, lookups, preload, relays, unsupported
-from .import_order import LOAD, STABLE, ImportOrder
+from .import_order import LOAD, STABLE, ImportOrder, is_untested
 
 # Functions of the interpreter whose answer differs from one instance to the next.
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"}
@@ -176,6 +176,10 @@ def _file_user(frame: FrameType | None, target: Any, function: str) -> FrameType
     return None
 
 
+def _frozen_packages() -> Any:
+    return imports.variables_of(sys.modules["app"]).get("ONCUE_FROZEN_PACKAGES", ())
+
+
 class Snapshot:
     """The handlers: made at build time, and made fit for an instance at its first call."""
 
@@ -208,6 +212,7 @@ class Snapshot:
         exits.install()
         imports.INITIAL_PATH[:] = sys.path
         sys.meta_path.insert(sys.meta_path.index(PathFinder), imports.Finder())
+        imports.INITIAL_FINDERS[:] = sys.meta_path
 
     def add(self, class_name: str) -> None:
         """Makes the handler of a class in `app.py`, or prepares for an instance to make it."""
@@ -228,12 +233,15 @@ class Snapshot:
             raise
         finally:
             sys.setprofile(None)
-        if self._order and (self._varies or self._order.left):
+        if self._order and self._needs_another_pass(self._order):
             imports.keep_skipped_imports()
         # componentize-py itself seeds the generator behind the functions of `random`.
         self._unseeded = [it for it in self._generators if it is not SHARED_GENERATOR]
         # Neither the collector nor the search for unfinished work need look at what exists so far.
         gc.freeze()
+
+    def _needs_another_pass(self, order: ImportOrder) -> bool:
+        return self._varies or order.is_tainted or bool(order.left)
 
     def _getpid(self) -> int:
         self._pid = self._pid or 2 + int.from_bytes(os.urandom(3))
@@ -241,8 +249,9 @@ class Snapshot:
 
     def _try_late_imports(self, order: ImportOrder) -> None:
         """Finds the imports in functions that are left to the instance. What those imports read
-        does not reach the snapshot, because this pass is discarded if there are any."""
-        accepted = getattr(sys.modules["app"], "ONCUE_FROZEN_PACKAGES", ())
+        does not reach the snapshot, because this pass is discarded if there are any, or if
+        trying them ran untested code or read a value that varies."""
+        accepted = _frozen_packages()
         for package in () if self._varies else self._reading_clock.difference(STABLE, accepted):
             exits.notes.add(
                 f"note: {package} reads the clock at import, so it keeps the time of the build; "
@@ -256,6 +265,7 @@ class Snapshot:
                 "which has no files; import it first in app.py, and read the time, the "
                 "environment and random numbers only within handle"
             )
+        order.is_tainted |= self._varies
         self._varies, self._opens = varies, opens
         self._drawing &= STABLE
         self._check()
@@ -268,7 +278,7 @@ class Snapshot:
                 "environment or random numbers at import, so it is imported in each instance, "
                 "which has no files; read those within handle"
             )
-        accepted = getattr(sys.modules["app"], "ONCUE_FROZEN_PACKAGES", ())
+        accepted = _frozen_packages()
         if frozen := sorted(self._drawing.difference(self._fork_aware, accepted)):
             raise RuntimeError(
                 f"the packages {frozen} draw random numbers at import, which would be the same in "
@@ -290,6 +300,10 @@ class Snapshot:
             return
         if event == "call" and self._order:
             self._order.note_call(frame)
+        elif event == "call" and imports.refused is not None and not self._varies:
+            # The project has run, so preloading a library may call its hooks. That defers it.
+            if is_untested(frame, is_in_library=True):
+                imports.refused.append(frame.f_code.co_name)
         if (frame.f_code.co_name if called is None else called.__name__) not in OBSERVED:
             return
         if event == "call" and frame.f_code is SEED:
@@ -422,7 +436,7 @@ class Snapshot:
         if self._plan:
             preload.write_warnings(self._plan)
             self._plan = None
-        elif order and (self._varies or order.left):
+        elif order and self._needs_another_pass(order):
             preload.end_first_pass(order, self._varies)
 
     @contextlib.contextmanager

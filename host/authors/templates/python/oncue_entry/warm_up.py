@@ -28,7 +28,9 @@ def run(call: Callable[[Callable[[oncue.Message], None], types.Message], None]) 
     runtime: Any = componentize_py_runtime
     real, runtime.call_import = runtime.call_import, lambda *_: Ok("{}")
     try:
-        with contextlib.redirect_stdout(io.TextIOWrapper(io.BytesIO())):
+        # The project may have replaced either stream with an object of its own.
+        stream = io.TextIOWrapper(io.BytesIO())
+        with contextlib.redirect_stdout(stream), contextlib.redirect_stderr(stream):
             for _ in range(ROUNDS):
                 # The binding does the same for each message.
                 message: Any = types.Message.__new__(types.Message)
