@@ -14,6 +14,7 @@ mod used_names;
 pub(crate) use self::local_settings::makes_local_setting;
 pub(crate) use self::locks::{advisory_calls, locks_out_writers};
 pub(crate) use self::session_state::{SessionChange, session_change};
+pub(crate) use self::tokens::Pieces;
 use self::tokens::{Token, Tokens};
 pub(crate) use self::used_names::UsedNames;
 

@@ -185,6 +185,7 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
     let ahead = "timestamptz:2026-02-01T00:30:00+01:00";
     let both_zones = "SELECT timestamp '2026-01-01' < $1 AND timestamptz '2026-02-01 00:00Z' > $1";
     let outer_cast = "SELECT (0.5::float8 * $1)::numeric > 0 AND 0.3 + $1 - 1 = 0.3";
+    let zoned = "SELECT $1 AT TIME ZONE 'Europe/Berlin' = timestamptz '2026-01-31 11:00Z'";
     let reused = "SELECT $1 * interval '1 day' > '1 hour' AND 0.3 + $1 - 1 = 0.3";
     for (sql, value, cast) in [
         ("SELECT 1000 / $1 > 333", "numeric:3", "$1::numeric"),
@@ -206,6 +207,8 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
             "$1::integer",
         ),
         (both_zones, ahead, "$1::timestamptz"),
+        ("SELECT $1::date < $1", ahead, "$1::timestamptz"),
+        (zoned, noon, "$1::timestamp"),
         ("SELECT date '2026-02-01' < $1", ahead, "$1::timestamp"),
         ("SELECT date '2026-01-31' < $1", noon, "$1::timestamp"),
     ] {
@@ -222,7 +225,7 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
     for (sql, value) in [
         ("SELECT $1 * interval '1 day' = '2 days'", "integer:2"),
         ("SELECT 0.5::float8 + $1 = 2.5", "integer:2"),
-        ("SELECT abs($1::float8) = $1", "integer:2"),
+        ("SELECT abs($1::float8) = $1::float8", "integer:2"),
         ("SELECT 7.5 > $1 AND 7.5 - $1 = 1.5", "integer:6"),
         ("SELECT $1::date = '2026-02-01'", ahead),
         ("SELECT CAST($1 AS float8) = 1.5", "numeric:1.5"),

@@ -22,6 +22,7 @@ impl Token<'_> {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Tokens<'a> {
     rest: &'a str,
 }
@@ -73,6 +74,41 @@ impl<'a> Iterator for Tokens<'a> {
                 return token;
             }
         }
+    }
+}
+
+/// The tokens of a statement as text. A parameter such as `$12` is one token, and every other
+/// digit or operator character is a token of its own. Quoted text is reduced to a quote.
+#[derive(Clone)]
+pub(crate) struct Pieces<'a>(Tokens<'a>);
+
+impl<'a> Pieces<'a> {
+    pub(crate) fn new(text: &'a str) -> Self {
+        Self(Tokens::new(text))
+    }
+}
+
+impl<'a> Iterator for Pieces<'a> {
+    type Item = &'a str;
+
+    fn next(&mut self) -> Option<&'a str> {
+        let text = self.0.rest;
+        match self.0.next()? {
+            Token::Word(word) => return Some(word),
+            Token::Quoted(_) | Token::Literal(_) => return Some("'"),
+            Token::Semicolon | Token::Delimiter(_) | Token::Other => {}
+        }
+        // An unterminated identifier can end with a character of several bytes.
+        let last = text.get(text.len() - self.0.rest.len() - 1..)?;
+        let digits = last.bytes().skip(1).take_while(u8::is_ascii_digit);
+        let length = if last.starts_with('$') {
+            1 + digits.count()
+        } else {
+            1
+        };
+        let (piece, rest) = last.split_at_checked(length)?;
+        self.0.rest = rest;
+        Some(piece)
     }
 }
 

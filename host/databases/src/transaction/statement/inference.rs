@@ -10,7 +10,7 @@ use std::cell::OnceCell;
 
 use oncue_core::sql::{Scalar, SqlError, Value};
 
-use super::placeholder::Placeholder;
+use super::placeholder::{Placeholder, Position, scan};
 use super::server_error;
 
 /// The ids of `name`, `text`, `char` and `varchar` in `pg_type`.
@@ -20,7 +20,7 @@ const TEXT_ARRAY_TYPES: [u32; 4] = [1003, 1009, 1014, 1015];
 
 /// The types that can misread a number or a timestamp: the name, and the ids of the type and its
 /// array in `pg_type`.
-const NARROW_TYPES: [(&str, [u32; 2]); 9] = [
+const NARROW_TYPES: [(&str, [u32; 2]); 10] = [
     ("smallint", [21, 1005]),
     ("integer", [23, 1007]),
     ("bigint", [20, 1016]),
@@ -29,6 +29,7 @@ const NARROW_TYPES: [(&str, [u32; 2]); 9] = [
     ("numeric", [1700, 1231]),
     ("date", [1082, 1182]),
     ("timestamp", [1114, 1115]),
+    ("timestamptz", [1184, 1185]),
     ("interval", [1186, 1187]),
 ];
 
@@ -46,13 +47,20 @@ pub(super) fn needs_check(values: &[Value]) -> bool {
 /// Returns an error for the first value that was read as the wrong type. `inferred` holds the type
 /// OID of each parameter.
 pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Option<SqlError> {
+    // Most parameters are read as their own type, and need no scan of the text.
+    let scanned = OnceCell::new();
     let mut parameters = values.iter().zip(inferred).enumerate();
     parameters.find_map(|(at, (value, &type_oid))| {
+        let usage = || {
+            let (placeholders, divides) = scanned.get_or_init(|| scan(sql, values.len()));
+            (placeholders[at], *divides)
+        };
         let number = at + 1;
-        if let Some((cast, read_as)) = narrowed(value, type_oid, sql, number) {
+        if let Some((misread, read_as)) = narrowed(value, type_oid, usage) {
+            let advice = advice(value, misread, number, usage().0.is_reused());
             let message = format!(
                 "PostgreSQL reads parameter ${number} as {read_as} in this statement, which can \
-                 change the result; write ${number}::{cast} where it is first used"
+                 change the result; {advice}"
             );
             return Some(server_error(DATATYPE_MISMATCH, message));
         }
@@ -69,39 +77,30 @@ pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Op
     })
 }
 
-/// Returns the cast that `value` needs and the name of the inferred type, if that type can change
-/// the result of `sql`. `number` is the parameter's number.
-fn narrowed(
-    value: &Value,
+/// Returns the scalar of `value` for which the inferred type can change the statement's result, and
+/// the name of that type. `usage` returns how the parameter is used, and whether the statement
+/// contains a division.
+fn narrowed<'a, 'b>(
+    value: &'a Value,
     inferred: u32,
-    sql: &str,
-    number: usize,
-) -> Option<(String, &'static str)> {
+    usage: impl Fn() -> (Placeholder<'b>, bool),
+) -> Option<(&'a Scalar, &'static str)> {
     let &(read_as, _) = NARROW_TYPES
         .iter()
         .find(|(_, ids)| ids.contains(&inferred))?;
-    let (scalars, suffix) = match value {
-        Value::Single(scalar) => (std::slice::from_ref(scalar), ""),
-        Value::Array(items) => (&items[..], "[]"),
+    let scalars = match value {
+        Value::Single(scalar) => std::slice::from_ref(scalar),
+        Value::Array(items) => &items[..],
     };
-    // Most parameters have their own type, and need no search of the text.
-    let found = OnceCell::new();
-    let usage = || found.get_or_init(|| Placeholder::find(sql, number));
+    // A column would convert the value in the same way, but would refuse a number as an interval.
+    let is_converted = |it: Placeholder<'_>| {
+        it.position == Position::Assigned && !it.is_reused() && read_as != "interval"
+    };
     let misread = scalars.iter().find(|scalar| {
-        let is_lossy = || {
-            // A column would convert the value in the same way, but would refuse it as an interval.
-            is_misread(scalar, read_as)
-                && (read_as == "interval" || usage().is_reused || !usage().is_assigned())
-        };
-        (is_lossy() || changes_other_operands(scalar, read_as, sql, usage)) && !usage().is_cast()
+        let is_lossy = is_misread(scalar, read_as) && !is_converted(usage().0);
+        (is_lossy || changes_other_operands(scalar, read_as, &usage)) && !usage().0.is_cast()
     })?;
-    let cast = match misread {
-        Scalar::Text(_) => "numeric",
-        // A `timestamptz` would be converted to the date in the session's zone.
-        Scalar::Timestamptz(_) if read_as == "date" && !usage().is_reused => "timestamp",
-        other => sql_type(other)?,
-    };
-    Some((format!("{cast}{suffix}"), read_as))
+    Some((misread, read_as))
 }
 
 /// Returns whether the type `read_as` suits `scalar`, but can change the expressions around it.
@@ -111,20 +110,43 @@ fn narrowed(
 fn changes_other_operands<'a>(
     scalar: &Scalar,
     read_as: &str,
-    sql: &str,
-    usage: impl Fn() -> &'a Placeholder<'a>,
+    usage: impl Fn() -> (Placeholder<'a>, bool),
 ) -> bool {
+    let (position, is_reused) = (|| usage().0.position, || usage().0.is_reused());
     match (scalar, read_as) {
         (Scalar::Integer(_), "real" | "float8") => {
-            usage().is_reused || usage().is_in_integer_function()
+            is_reused() || position() == Position::IntegerFunction
         }
         // Only a division tells an integer from a `numeric`.
-        (Scalar::Integer(_), "numeric") => sql.contains('/') && usage().is_reused,
-        (Scalar::Text(_), "float8") => usage().is_in_numeric_function(),
-        (Scalar::Timestamptz(_), "timestamp" | "date") | (Scalar::Float(_), "real") => {
-            usage().is_reused
-        }
+        (Scalar::Integer(_), "numeric") => is_reused() && usage().1,
+        (Scalar::Text(_), "float8") => matches!(
+            position(),
+            Position::IntegerFunction | Position::NumericFunction
+        ),
+        (Scalar::Timestamptz(_), "timestamp" | "date") | (Scalar::Float(_), "real") => is_reused(),
+        (Scalar::Timestamp(_), "timestamptz") => position() == Position::Zoned,
         _ => false,
+    }
+}
+
+/// Returns the fix for the parameter `number`, whose `value` has the scalar `misread`.
+fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> String {
+    let suffix = match value {
+        Value::Single(_) => "",
+        Value::Array(_) => "[]",
+    };
+    let cast = sql_type(misread).unwrap_or("numeric");
+    let cast = format!("${number}::{cast}{suffix}");
+    match misread {
+        _ if is_reused => format!(
+            "pass the value as a separate parameter for each use, or write {cast} where it is \
+             first used"
+        ),
+        Scalar::Timestamptz(_) => format!(
+            "write {cast} to keep the instant, whose date is that of the session's time zone. To \
+             keep the local date and time and drop the offset, write ${number}::timestamp{suffix}"
+        ),
+        _ => format!("write {cast}"),
     }
 }
 
@@ -141,7 +163,9 @@ fn is_misread(scalar: &Scalar, read_as: &str) -> bool {
         // Smaller integers are exact as floats, and `$1 * interval '1 day'` needs them.
         (Scalar::Integer(value), "real") => value.unsigned_abs() > 1 << f32::MANTISSA_DIGITS,
         (Scalar::Integer(value), "float8") => value.unsigned_abs() > 1 << f64::MANTISSA_DIGITS,
-        (Scalar::Numeric(_), _) => !matches!(read_as, "numeric" | "date" | "timestamp"),
+        (Scalar::Numeric(_), _) => {
+            !matches!(read_as, "numeric" | "date" | "timestamp" | "timestamptz")
+        }
         // Go has no date type, so it passes a date as midnight.
         (Scalar::Timestamp(text) | Scalar::Timestamptz(text), "date") => !is_midnight(text),
         _ => false,

@@ -1,7 +1,9 @@
-//! Describes how a statement uses one of its parameters.
+//! Describes how a statement uses its parameters.
 //!
-//! This module only looks at the text around each `$N`. It does not parse SQL, so the result is
-//! only good for deciding whether an inferred type needs a cast.
+//! This module only looks at the tokens around each `$N`, in one pass. It does not parse SQL, so
+//! the result is only good for deciding whether an inferred type needs a cast.
+
+use crate::guard::Pieces;
 
 /// The functions for which PostgreSQL prefers a float to a `numeric` if the argument has no type.
 const FLOAT_FUNCTIONS: [&str; 14] = [
@@ -9,124 +11,198 @@ const FLOAT_FUNCTIONS: [&str; 14] = [
     "sign", "sqrt", "trunc",
 ];
 
-/// The keywords that start a clause or a condition. Only the first two introduce assignments.
-const CLAUSES: [&str; 10] = [
-    "values",
-    "set",
-    "where",
-    "select",
-    "on",
-    "when",
-    "from",
-    "returning",
-    "having",
-    "in",
+/// The keywords that can end a `VALUES` or `SET` clause.
+const CLAUSE_ENDS: [&str; 4] = ["where", "from", "on", "returning"];
+
+/// The tokens after which a plus sign is a prefix operator.
+const OPERAND_STARTS: [&str; 12] = [
+    "(", ",", "=", "<", ">", "+", "-", "*", "/", "select", "then", "else",
 ];
 
-/// The first use of a parameter, which determines its type.
+/// The position of a parameter's first use, which determines its type.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Position {
+    /// The whole value for a column, in `VALUES` or `SET`.
+    Assigned,
+    /// The operand of `abs`, `@` or the prefix `+`. PostgreSQL has these for integers and for
+    /// `numeric`, but prefers the float variants.
+    IntegerFunction,
+    /// The operand of another function that PostgreSQL has for `numeric`, but computes with floats.
+    NumericFunction,
+    /// The left operand of `AT TIME ZONE`.
+    Zoned,
+    #[default]
+    Other,
+}
+
+/// The start of a cast's type, and whether `WITH` follows, as in `timestamp with time zone`.
+type Cast<'a> = (&'a str, bool);
+
+/// How a statement uses one parameter.
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Placeholder<'a> {
-    /// The text before the placeholder, in lower case and without trailing white space.
-    before: String,
-    /// The text after the placeholder, without leading white space.
-    after: &'a str,
-    pub(super) is_reused: bool,
+    pub(super) position: Position,
+    /// The cast that every use has, if there is one.
+    cast: Option<Cast<'a>>,
+    uses: usize,
 }
 
-fn is_name(character: char) -> bool {
-    character.is_alphanumeric() || character == '_'
+impl Placeholder<'_> {
+    pub(super) fn is_reused(&self) -> bool {
+        self.uses > 1
+    }
+
+    /// Returns whether the author has chosen the same type at every use.
+    pub(super) fn is_cast(&self) -> bool {
+        self.cast.is_some()
+    }
 }
 
-fn last_word(text: &str) -> &str {
-    &text[text.trim_end_matches(is_name).len()..]
+/// The clause that a token is in, at its own level of parentheses.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Clause {
+    Values,
+    Row,
+    Set,
+    #[default]
+    Other,
 }
 
-impl<'a> Placeholder<'a> {
-    /// Finds the parameter `number` in `sql`.
-    pub(super) fn find(sql: &'a str, number: usize) -> Self {
-        let name = format!("${number}");
-        let mut uses = sql.match_indices(&name).filter_map(|(at, _)| {
-            let (before, after) = (&sql[..at], &sql[at + name.len()..]);
-            (!after.starts_with(|it: char| it.is_ascii_digit())).then_some((before, after))
-        });
-        let (before, after) = uses.next().unwrap_or_default();
-        Self {
-            before: before.trim_end().to_ascii_lowercase(),
-            after: after.trim_start(),
-            is_reused: uses.next().is_some(),
+/// What precedes a token.
+#[derive(Default)]
+struct Context<'a> {
+    /// The last three tokens, the latest first.
+    last: [&'a str; 3],
+    /// The last token that is not an opening parenthesis, and the token before it.
+    operator: [&'a str; 2],
+    clause: Clause,
+    outer: Vec<Clause>,
+}
+
+fn is_any(token: &str, words: &[&str]) -> bool {
+    words.iter().any(|it| token.eq_ignore_ascii_case(it))
+}
+
+impl<'a> Context<'a> {
+    fn advance(&mut self, token: &'a str) {
+        self.clause = match token {
+            "(" => {
+                self.outer.push(self.clause);
+                match self.clause {
+                    Clause::Values => Clause::Row,
+                    _ => Clause::Other,
+                }
+            }
+            ")" => self.outer.pop().unwrap_or_default(),
+            // In parentheses, `VALUES` is a subquery, and has no columns to take its types from.
+            _ if is_any(token, &["values"]) && self.last[0] != "(" => Clause::Values,
+            _ if is_any(token, &["set"]) => Clause::Set,
+            _ if is_any(token, &CLAUSE_ENDS) => Clause::Other,
+            _ => self.clause,
+        };
+        if token != "(" {
+            self.operator = [token, self.last[0]];
+        }
+        self.last = [token, self.last[0], self.last[1]];
+    }
+
+    /// Returns the position of a parameter that is followed by the token `next`.
+    fn position(&self, next: &str) -> Position {
+        let ([last, _, third], [operator, left]) = (self.last, self.operator);
+        let ends_value = is_any(next, &["", ",", ")", ";"]) || is_any(next, &CLAUSE_ENDS);
+        let starts_value = match self.clause {
+            Clause::Row => is_any(last, &["(", ","]),
+            Clause::Set => last == "=" && is_any(third, &["set", ","]),
+            Clause::Values | Clause::Other => false,
+        };
+        if starts_value && ends_value {
+            Position::Assigned
+        } else if (operator == "+" && is_any(left, &OPERAND_STARTS))
+            || (operator == "@" && left != "<")
+            || (is_any(operator, &["abs"]) && ends_value)
+        {
+            Position::IntegerFunction
+        } else if (is_any(operator, &FLOAT_FUNCTIONS) && ends_value) || next == "^" {
+            Position::NumericFunction
+        } else if is_any(next, &["at"]) {
+            Position::Zoned
+        } else {
+            Position::Other
         }
     }
 
-    /// Returns the text before the placeholder's opening parentheses.
-    fn operator(&self) -> &str {
-        let is_opening = |it: char| it.is_whitespace() || it == '(';
-        self.before.trim_end_matches(is_opening)
+    /// Returns the cast of a parameter that is followed by the tokens `rest`.
+    fn cast(&self, mut rest: Pieces<'a>) -> Option<Cast<'a>> {
+        let next = rest.next()?;
+        let is_cast = (next == ":" && rest.next()? == ":")
+            || (is_any(next, &["as"]) && is_any(self.operator[0], &["cast"]));
+        let name = rest.next().filter(|_| is_cast)?;
+        Some((name, rest.next().is_some_and(|it| is_any(it, &["with"]))))
     }
+}
 
-    /// Returns whether the author has chosen the type with a cast.
-    pub(super) fn is_cast(&self) -> bool {
-        let start = self.after.get(..2);
-        let is_followed_by_as = start.is_some_and(|it| it.eq_ignore_ascii_case("as"));
-        start == Some("::") || (is_followed_by_as && last_word(self.operator()) == "cast")
-    }
-
-    /// Returns whether the parameter is the whole value for a column, in `VALUES` or `SET`.
-    pub(super) fn is_assigned(&self) -> bool {
-        let mut words = self.before.rsplit(|it| !is_name(it));
-        let is_whole = (self.after.chars().next())
-            .is_none_or(|it| matches!(it, ',' | ')' | ';') || it.is_alphabetic());
-        is_whole
-            && match words.find(|it| CLAUSES.contains(it)) {
-                Some("values") => self.before.ends_with(['(', ',']),
-                Some("set") => (self.before.strip_suffix('='))
-                    .is_some_and(|left| !left.ends_with(['<', '>', '!'])),
-                _ => false,
+/// Returns how `sql` uses each of its `count` parameters, and whether it contains a division.
+pub(super) fn scan(sql: &str, count: usize) -> (Vec<Placeholder<'_>>, bool) {
+    let (mut found, mut divides) = (vec![Placeholder::default(); count], false);
+    let (mut tokens, mut context) = (Pieces::new(sql), Context::default());
+    while let Some(token) = tokens.next() {
+        let number = token.strip_prefix('$').and_then(|it| it.parse().ok());
+        let index = number.and_then(|it: usize| it.checked_sub(1));
+        if let Some(it) = index.and_then(|index| found.get_mut(index)) {
+            let cast = context.cast(tokens.clone());
+            let is_same = |a: &Cast<'_>| cast.is_some_and(|b| is_any(a.0, &[b.0]) && a.1 == b.1);
+            if it.uses == 0 {
+                it.position = context.position(tokens.clone().next().unwrap_or_default());
+                it.cast = cast;
             }
+            (it.cast, it.uses) = (it.cast.filter(is_same), it.uses + 1);
+        }
+        divides |= token == "/";
+        context.advance(token);
     }
-
-    /// Returns whether the parameter is the operand of `abs`, `@` or the prefix `+`. PostgreSQL has
-    /// these for integers, but prefers the float variants.
-    pub(super) fn is_in_integer_function(&self) -> bool {
-        let operator = self.operator();
-        let is_prefix_plus = operator.strip_suffix('+').is_some_and(|left| {
-            let left = left.trim_end();
-            left.ends_with(['(', ',', '=', '<', '>', '+', '-', '*', '/'])
-                || ["select", "then", "else"].contains(&last_word(left))
-        });
-        is_prefix_plus
-            || (operator.ends_with('@') && !operator.ends_with("<@"))
-            || (last_word(operator) == "abs" && self.after.starts_with(')'))
-    }
-
-    /// Returns whether the parameter is the argument of a function that PostgreSQL has for
-    /// `numeric`, but would compute with floats.
-    pub(super) fn is_in_numeric_function(&self) -> bool {
-        self.is_in_integer_function()
-            || (FLOAT_FUNCTIONS.contains(&last_word(self.operator()))
-                && self.after.starts_with([')', ',']))
-    }
+    (found, divides)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Placeholder;
+    use super::Position::{Assigned, IntegerFunction, NumericFunction, Other, Zoned};
+    use super::scan;
 
     #[test]
-    fn only_a_whole_value_for_a_column_is_assigned() {
-        for (sql, is_assigned) in [
-            ("INSERT INTO t (a, b) VALUES ($10, $1)", true),
-            ("UPDATE t SET a = $1 WHERE b = $2", true),
-            ("UPDATE t SET a = $1", true),
-            ("UPDATE t SET a = $2 WHERE b = $1", false),
-            ("UPDATE t SET a = b <= $1", false),
-            ("UPDATE t SET a = $1 / b", false),
-            ("INSERT INTO t VALUES (1000 / $1)", false),
-            ("SELECT 1 FROM t WHERE a IN ($1)", false),
+    fn the_first_use_determines_the_position() {
+        for (sql, position) in [
+            ("INSERT INTO t (a, b) VALUES (f($10), $1)", Assigned),
+            ("INSERT INTO t VALUES (1), ($1) -- $1 is a day", Assigned),
+            ("UPDATE t SET \"a b\" = $1 WHERE b = $2", Assigned),
+            ("UPDATE t SET b = '$1', a = $1", Assigned),
+            ("UPDATE t SET a = $2 WHERE b = $1", Other),
+            ("UPDATE t SET a = b = $1", Other),
+            ("UPDATE t SET a = $1 / b", Other),
+            ("INSERT INTO t VALUES (1000 / $1)", Other),
+            ("INSERT INTO t VALUES (coalesce($1, now()))", Other),
+            ("SELECT * FROM (VALUES (1), ($1)) v", Other),
+            ("SELECT 1 + $1, abs($1)", Other),
+            ("INSERT INTO t VALUES (ABS(($1)))", IntegerFunction),
+            ("SELECT CASE WHEN a THEN +$1 END", IntegerFunction),
+            ("SELECT round($1 /* fee */)", NumericFunction),
+            ("SELECT $1 ^ 2", NumericFunction),
+            ("SELECT $1 AT TIME ZONE 'UTC'", Zoned),
         ] {
-            assert_eq!(
-                Placeholder::find(sql, 1).is_assigned(),
-                is_assigned,
-                "{sql}"
-            );
+            assert_eq!(scan(sql, 2).0[0].position, position, "{sql}");
+        }
+    }
+
+    #[test]
+    fn a_cast_counts_only_if_every_use_has_it() {
+        for (sql, is_cast) in [
+            ("SELECT $1::date, CAST($1 AS DATE)", true),
+            ("SELECT $1::date, $1", false),
+            ("SELECT $1, $1::date", false),
+            ("SELECT $1::timestamp, $1::timestamp with time zone", false),
+            ("SELECT (a * $1)::numeric", false),
+            ("SELECT a * $1 AS fee", false),
+        ] {
+            assert_eq!(scan(sql, 1).0[0].is_cast(), is_cast, "{sql}");
         }
     }
 }
