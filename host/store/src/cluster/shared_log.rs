@@ -140,8 +140,8 @@ impl SharedLog {
             let what = format!("host \"{name}\" was started with --accept-loss");
             (self.connection.lock()).record_loss(&what, state.loss_accepted)?;
             tracing::warn!(
-                "another host has claimed the store without the precautions for lost commits, and \
-                 may already have handled messages. This host now takes over and applies them"
+                "another host has claimed the store first. Unless it had --accept-loss too, it may \
+                 have handled messages unguarded. This host now takes over and accepts the loss"
             );
         } else if ending.is_some() {
             tracing::warn!(
