@@ -199,6 +199,7 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
         ("SELECT 0.3 + (@ $1) - 1 = 0.3", "integer:1", "$1::integer"),
         ("SELECT 0.3 + (+$1) - 1 = 0.3", "integer:1", "$1::integer"),
         (reused, "integer:1", "$1::integer"),
+        (reused, "text:1", "$1::numeric"),
         (outer_cast, "integer:1", "$1::integer"),
         ("SELECT round($1) = 3", "text:2.50", "$1::numeric"),
         (

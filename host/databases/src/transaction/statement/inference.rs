@@ -105,7 +105,7 @@ fn narrowed<'a, 'b>(
 
 /// Returns whether the type `read_as` suits `scalar`, but can change the expressions around it.
 ///
-/// The first use of a parameter fixes its type for all other uses. PostgreSQL also prefers the
+/// One use of a parameter fixes its type for all the other uses. PostgreSQL also prefers the
 /// float variant of a function, and a float makes a sum with a `numeric` inexact.
 fn changes_other_operands<'a>(
     scalar: &Scalar,
@@ -119,10 +119,13 @@ fn changes_other_operands<'a>(
         }
         // Only a division tells an integer from a `numeric`.
         (Scalar::Integer(_), "numeric") => is_reused() && usage().1,
-        (Scalar::Text(_), "float8") => matches!(
-            position(),
-            Position::IntegerFunction | Position::NumericFunction
-        ),
+        (Scalar::Text(_), "real" | "float8") => {
+            is_reused()
+                || matches!(
+                    position(),
+                    Position::IntegerFunction | Position::NumericFunction
+                )
+        }
         (Scalar::Timestamptz(_), "timestamp" | "date") | (Scalar::Float(_), "real") => is_reused(),
         (Scalar::Timestamp(_), "timestamptz") => position() == Position::Zoned,
         _ => false,
@@ -138,10 +141,9 @@ fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> St
     let cast = sql_type(misread).unwrap_or("numeric");
     let cast = format!("${number}::{cast}{suffix}");
     match misread {
-        _ if is_reused => format!(
-            "pass the value as a separate parameter for each use, or write {cast} where it is \
-             first used"
-        ),
+        _ if is_reused => {
+            format!("write {cast} at every use, or pass a separate parameter for each use")
+        }
         Scalar::Timestamptz(_) => format!(
             "write {cast} to keep the instant, whose date is that of the session's time zone. To \
              keep the local date and time and drop the offset, write ${number}::timestamp{suffix}"

@@ -19,7 +19,7 @@ const OPERAND_STARTS: [&str; 12] = [
     "(", ",", "=", "<", ">", "+", "-", "*", "/", "select", "then", "else",
 ];
 
-/// The position of a parameter's first use, which determines its type.
+/// The position of a parameter's first use in the text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Position {
     /// The whole value for a column, in `VALUES` or `SET`.
