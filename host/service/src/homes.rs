@@ -10,7 +10,7 @@ use oncue_core::definition::ChannelAttributes;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{LeaseToken, PutAnswer};
 use oncue_manager::ApiError;
-use oncue_manager::api::Repeatable;
+use oncue_manager::api::{ForwardReporter, Repeatable};
 use oncue_manager::contract::port::PutRequest;
 
 use crate::error::Result;
@@ -37,6 +37,8 @@ pub struct Home {
     /// The attributes of the channel to the queue manager that stores the queue, or an error
     /// message that explains why no channel is available.
     pub channel: Result<ChannelAttributes, String>,
+    /// Tells that channel whether the request got through.
+    pub reporter: ForwardReporter,
     /// Whether the remote queue manager may accept this put only as a retry of an earlier,
     /// successful put.
     ///
@@ -208,6 +210,7 @@ impl Session {
             queue: queue.clone(),
             own_name: handle.manager_name().to_owned(),
             channel: handle.homes().channel_to(&manager),
+            reporter: handle.homes().reporter_for(&manager),
             manager,
             is_repeat_only: false,
             shows_cause: self.identity().may(Right::Observe),

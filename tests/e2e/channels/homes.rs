@@ -24,6 +24,17 @@ pub(super) fn pair() -> (Site, Site) {
 }
 
 #[test]
+fn an_unreachable_home_makes_the_channel_retry() {
+    let (paris, berlin) = pair();
+    paris.put("orders", b"one");
+    drop(berlin);
+    paris.post(MESSAGES, b"two").expect(503);
+    crate::wait::until("the retry", || {
+        paris.get("/v1/channels/berlin").json()["state"] == "retrying"
+    });
+}
+
+#[test]
 fn a_client_works_at_any_manager_within_its_own_rights() {
     let (paris, berlin) = pair();
     let headers = [

@@ -20,6 +20,7 @@ mod departed_keys;
 mod earlier_imports;
 mod exchanges;
 mod failures;
+mod forwarding;
 mod handle;
 mod homes;
 mod hosts;
@@ -62,6 +63,7 @@ pub use dead_letters::{
 };
 pub use exchanges::Impact;
 pub use failures::Failure;
+pub use forwarding::ForwardReporter;
 pub use handle::{
     Alarms, Backups, Channels, Consumers, Databases, DeadLetters, Declared, Exchanges, Handle,
     Homes, Leases, Messages, Metrics, Plugins, Processes, Queues, State, Targets, Tasks, Workers,

@@ -142,6 +142,9 @@ pub(crate) struct Status {
     /// Whether the channel must contact the remote queue manager even if it has no messages to
     /// send, to check that both ends agree on which batch was delivered last.
     pub(crate) wants_check: bool,
+    /// Whether a forwarded request or a queue's move has used the channel since it was opened.
+    /// Neither sends a batch, but both leave messages that the receiver can lose in a restore.
+    pub(crate) has_forwarded: bool,
     /// Whether the channel is allowed to send. This is false if, for example, an operator has
     /// paused the host or the transmission queue, or turned off that queue's trigger.
     pub(crate) may_send: bool,
@@ -265,6 +268,15 @@ impl Channel {
         });
         status.wants_check = true;
         Some(write_row(SENT, self.name.as_str(), &status.progress))
+    }
+
+    /// Records that the channel carries something other than batches. The first call makes the
+    /// channel compare its two ends and save the result, so that it can detect a later restore.
+    pub(crate) fn note_forwarding(&self) {
+        let mut status = self.status.lock();
+        if !std::mem::replace(&mut status.has_forwarded, true) && status.sent_batches == 0 {
+            (status.is_in_step, status.wants_check) = (false, true);
+        }
     }
 
     pub(crate) fn attributes(&self) -> ChannelAttributes {

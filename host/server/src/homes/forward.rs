@@ -170,6 +170,7 @@ impl<'a> Forward<'a> {
     pub(super) async fn send(mut self, body: &Bytes, wait: Millis) -> RouteResult<Response> {
         self.add_hop()?;
         let channel = self.to.channel.as_ref().map_err(|why| self.not_done(why))?;
+        self.to.reporter.sending();
         let peers = self.peers.ok_or_else(|| {
             self.not_done(
                 "the forwarding host was started without support for connections to other queue \
@@ -357,6 +358,7 @@ impl<'a> Forward<'a> {
     }
 
     fn not_done(&self, why: impl Display) -> Problem {
+        self.to.reporter.failed();
         let why = self.cause(why, "it is unreachable or unavailable; try again later");
         let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!(
@@ -370,6 +372,7 @@ impl<'a> Forward<'a> {
         if self.parts.method != Method::POST {
             return self.not_done(why);
         }
+        self.to.reporter.failed();
         let why = self.cause(why, "no valid response arrived");
         let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!(

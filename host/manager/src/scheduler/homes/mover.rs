@@ -55,12 +55,18 @@ pub(crate) async fn call(
             "channel \"{to}\" is stopped; see \"oncue channel show {to}\""
         ));
     }
+    let is_step = matches!(request, HomeRequest::Step(..));
     let sender = Sender::new(shared, &channel);
     match sender.request(None, Some(request)).await? {
         TransferAnswer::Home(HomeAnswer::Refused(why)) => Err(format!(
             "queue manager \"{to}\" refused. At \"{to}\", {why}"
         )),
-        TransferAnswer::Home(answer) => Ok(answer),
+        TransferAnswer::Home(answer) => {
+            if is_step {
+                channel.note_forwarding();
+            }
+            Ok(answer)
+        }
         other => Err(sender.describe(&other)),
     }
 }

@@ -21,6 +21,7 @@ use oncue_core::definition::{ChannelAttributes, Retry};
 use oncue_core::message::Message;
 use oncue_core::names::ManagerName;
 use oncue_core::quantity::format_millis;
+use oncue_core::unit_of_work::Unit;
 
 use self::refusals::LoneMessage;
 use crate::contract::error::ApiError;
@@ -175,12 +176,24 @@ impl<'a> Sender<'a> {
             if canary("channel-unanswered-is-delivered") {
                 answer = Ok(TransferAnswer::Stands(sent));
             }
+        } else if answer.as_ref().is_err_and(|it| self.only_forwards(it)) {
+            self.channel.status.lock().wants_check = false;
+            self.recovered();
+            return Ok(Break(()));
         } else if answer.is_err() {
             self.note_outage();
         }
         let answer = answer.map_err(|error| Failed::Fault(reason(&error)))?;
         self.handle_answer(answer, sent.is_some()).await?;
         Ok(Continue(()))
+    }
+
+    /// Returns whether `error` only shows that a channel with nothing to send has a token for
+    /// forwarded requests alone. Such a token lacks the right `transfer`, which is no outage.
+    fn only_forwards(&self, error: &LinkError) -> bool {
+        matches!(error, LinkError::Refused { code, .. } if code == Code::NotPermitted.as_str())
+            && self.shared.depth(&self.channel.queue) == 0
+            && self.channel.status.lock().has_forwarded
     }
 
     /// Sends one request and waits for its answer, within the channel's timeout.
@@ -343,12 +356,16 @@ impl<'a> Sender<'a> {
         let finding = self.judge(&progress, theirs)?;
         match finding {
             Finding::InStep => {
-                // This becomes durable with the first batch.
                 progress.origins = Some(Origins {
                     sender: channel.origin(),
                     receiver: theirs.origin,
                 });
-                channel.status.lock().set_progress(progress, held);
+                // Otherwise the ids become durable with the first batch.
+                if progress.confirmed.number == 0 && channel.status.lock().has_forwarded {
+                    self.save(progress, Unit::default(), held).await?;
+                } else {
+                    channel.status.lock().set_progress(progress, held);
+                }
             }
             Finding::Delivered => {
                 self.advance(held, Some(theirs)).await?;

@@ -3,6 +3,7 @@
 mod amqp;
 mod definitions;
 mod delivery;
+mod forwarding;
 mod groups;
 mod mismatches;
 mod names;

@@ -1,0 +1,44 @@
+//! Lets the code that forwards a client's request tell the channel what happened. A forwarded
+//! request uses a channel's address and token, but not its task.
+
+use std::fmt;
+use std::sync::Arc;
+
+use oncue_core::names::ManagerName;
+
+use super::handle::Homes;
+use crate::queues::channel::Channel;
+
+/// Reports forwarded requests to their channel. Does nothing if the channel is not defined.
+#[derive(Clone)]
+pub struct ForwardReporter(Option<Arc<Channel>>);
+
+impl ForwardReporter {
+    /// Reports that a request is about to be sent.
+    pub fn sending(&self) {
+        self.0.iter().for_each(|it| it.note_forwarding());
+    }
+
+    /// Reports that the other manager could not be reached. The channel then tries to reach it,
+    /// and raises `channel-retrying` if that keeps failing.
+    pub fn failed(&self) {
+        if let Some(channel) = &self.0 {
+            let mut status = channel.status.lock();
+            (status.is_in_step, status.wants_check) = (false, true);
+        }
+    }
+}
+
+impl fmt::Debug for ForwardReporter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("ForwardReporter")
+    }
+}
+
+impl Homes<'_> {
+    /// Returns the reporter for requests that are forwarded to `manager`.
+    #[must_use]
+    pub fn reporter_for(self, manager: &ManagerName) -> ForwardReporter {
+        ForwardReporter(self.shared.channels.get(manager))
+    }
+}

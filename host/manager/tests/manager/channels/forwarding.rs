@@ -1,0 +1,41 @@
+//! A channel that only carries forwarded requests still detects outages and restores.
+
+use super::mismatches::{assert_stopped, restored};
+use super::{berlin, pair};
+
+#[test]
+fn a_forwarded_request_lets_the_channel_detect_a_later_restore() {
+    let (mut paris, mut home) = pair();
+    paris.rig.handle.homes().reporter_for(&berlin()).sending();
+    paris.rig.advance(1_000);
+    paris.send_to(&mut home);
+    let (mut paris, mut home) = (paris.restart(), restored(&home));
+    paris.rig.handle.homes().reporter_for(&berlin()).sending();
+    paris.rig.advance(1_000);
+    paris.send_to(&mut home);
+    assert_stopped(&mut paris, "receiver-restored", "store was restored");
+}
+
+#[test]
+fn a_failed_forward_raises_an_alarm_until_the_home_responds() {
+    let (mut paris, mut home) = pair();
+    paris.rig.handle.homes().reporter_for(&berlin()).failed();
+    paris.rig.advance(1_000);
+    for _ in 0..3 {
+        paris.cut();
+        paris.rig.advance(30_000);
+    }
+    assert!(paris.rig.alarm("channel-retrying").is_some());
+    paris.send_to(&mut home);
+    assert!(paris.rig.alarm("channel-retrying").is_none());
+}
+
+#[test]
+fn a_token_that_may_only_forward_requests_is_no_outage() {
+    let (mut paris, _home) = pair();
+    *paris.wire.limit.lock() = Some((0, "not-permitted"));
+    paris.rig.handle.homes().reporter_for(&berlin()).sending();
+    paris.rig.advance(1_000);
+    assert!(paris.request().is_none());
+    assert_eq!(paris.channel().state, "idle");
+}
