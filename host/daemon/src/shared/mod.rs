@@ -18,11 +18,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use oncue_manager::SystemClock;
 use oncue_manager::contract::random::Random;
 use oncue_manager::observe::traces::TraceConfig;
 use oncue_manager::queues::in_flight::InFlight;
 use oncue_manager::scheduler::inheritance;
+use oncue_manager::{Clock as _, SystemClock};
 use oncue_postgres::Postgres;
 use oncue_server::{Front, Security, ServerOptions};
 use oncue_store::cluster::Member;
@@ -78,6 +78,7 @@ pub(super) fn run(
     read_settings: &impl Fn() -> Result<Config, Failure>,
     starts_paused: bool,
 ) -> Result<(), Failure> {
+    let started = SystemClock.stopwatch();
     let database = store_settings::check(config)?;
     let home = Home::make(config)?;
     home::copy_path(&home.data)?;
@@ -92,6 +93,7 @@ pub(super) fn run(
                 return Ok(());
             }
         };
+        host.member.set_started(started);
         let sending = otlp.map(Otlp::start);
         let reload = || {
             host.security.reload();

@@ -4,54 +4,51 @@
 //! flag declares that loss only if the store had no live owner when this host started. Otherwise a
 //! host that was started with the flag long ago would suspend the queues at an unattended failover.
 
-use oncue_core::time::Timestamp;
+use oncue_core::time::Millis;
 
-use super::database::State;
+use super::database::Lease;
+use super::roster::{Reason, Roster};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DeclaredLoss {
     /// The flag is not set, or the lease has not been read yet.
     #[default]
     Unknown,
-    /// The flag applies while the lease has this epoch and heartbeat counter. The time is that of
-    /// the last accepted loss.
-    Pending(u64, u64, Timestamp),
+    /// The flag applies while the lease has this epoch and heartbeat counter.
+    Pending(u64, u64),
     Over,
 }
 
-/// Why a declaration has ended before its host became the owner.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
-    /// The store was already in use or is new, or the loss has been recorded.
-    Void,
-    /// Another host has claimed the unused store first, and knows nothing of the loss.
-    Overtaken,
-}
-
 impl DeclaredLoss {
-    /// Handles a poll of the store by the host `nonce`, which has the flag. Returns why the
-    /// declaration ends, if it does.
-    pub(crate) fn observe(&mut self, state: &State, nonce: u64) -> Option<Ending> {
-        let lease = &state.lease;
+    /// Handles a poll of the lease by the host `nonce`, which has the flag. Returns true if the
+    /// declaration ends, because another host is using the store.
+    pub(crate) fn observe(&mut self, lease: &Lease, nonce: u64) -> bool {
+        let seen = Self::Pending(lease.epoch, lease.beat);
         if *self == Self::Unknown {
-            *self = Self::Pending(lease.epoch, lease.beat, state.loss_accepted);
+            *self = seen;
         }
-        let Self::Pending(epoch, beat, accepted) = *self else {
-            return None;
-        };
         let is_foreign = lease.nonce != 0 && lease.nonce != nonce;
-        if !is_foreign || (epoch, beat) == (lease.epoch, lease.beat) {
-            return None;
+        let ends = self.is_pending() && *self != seen && is_foreign;
+        if ends {
+            *self = Self::Over;
         }
-        *self = Self::Over;
-        let is_known = state.loss.is_some() || state.loss_accepted != accepted;
-        Some(match epoch != 0 && epoch != lease.epoch && !is_known {
-            true => Ending::Overtaken,
-            false => Ending::Void,
-        })
+        ends
     }
 
     pub(crate) fn is_pending(self) -> bool {
         matches!(self, Self::Pending(..))
     }
+}
+
+/// Returns whether another host has claimed the unused store since this host started, `uptime` ago,
+/// without recording or accepting a loss.
+pub(super) fn is_overtaken(roster: &Roster, uptime: Millis) -> bool {
+    let state = &roster.state;
+    let is_recent = |time| state.now.since(time) <= uptime;
+    let recent = roster.takeovers.iter().filter(|it| is_recent(it.at));
+    let unused = [Reason::Released, Reason::LeaseExpired].map(Reason::name);
+    let first = recent.min_by_key(|it| it.epoch);
+    first.is_some_and(|it| unused.contains(&it.reason.as_str()))
+        && state.loss.is_none()
+        && !is_recent(state.loss_accepted)
 }

@@ -88,6 +88,8 @@ pub(crate) struct HostState {
     /// Such a host may become the store's owner despite that report.
     pub(crate) accepts_loss: bool,
     pub(crate) declared_loss: super::DeclaredLoss,
+    /// The stopwatch time at which the host started.
+    started: Duration,
     /// Whether the process is shutting down, and will read no more log entries from the database.
     pub(crate) is_stopping: bool,
     pub(super) successor: Option<String>,
@@ -146,6 +148,7 @@ impl Member {
                 ..HostReport::default()
             },
             caught_up: clock.stopwatch(),
+            started: clock.stopwatch(),
             ..HostState::default()
         };
         Arc::new(Self {
@@ -159,6 +162,18 @@ impl Member {
             role: watch::Sender::new(Role::Waiting(starting)),
             confirmed_until: AtomicU64::new(0),
         })
+    }
+
+    /// Records that the host's process started at the stopwatch time `started`, before this member
+    /// was created.
+    pub fn set_started(&self, started: Duration) {
+        self.host_state.lock().started = started;
+    }
+
+    /// Returns how long the host has been running, in milliseconds.
+    pub(super) fn uptime(&self) -> u64 {
+        let started = self.host_state.lock().started;
+        self.clock.stopwatch().saturating_sub(started).as_millis() as u64
     }
 
     #[must_use]

@@ -27,7 +27,7 @@ pub(crate) use self::candidate::Candidate;
 pub use self::database::{
     BaseSnapshot, Beat, Claim, Connection, Database, Entry, Lease, Rejected, State,
 };
-pub(crate) use self::declared_loss::{DeclaredLoss, Ending};
+pub(crate) use self::declared_loss::DeclaredLoss;
 pub(crate) use self::mark::Mark;
 pub use self::mark::origin_of_copy;
 pub use self::member::{Identity, LEASE, MAX_LEASE, Member, Presence, Role};

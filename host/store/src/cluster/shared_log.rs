@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use oncue_core::canary::canary;
 use parking_lot::Mutex;
 
-use super::Ending;
 use super::database::{Claim, Connection, Entry, State, describe_missing_tail, position_after};
+use super::declared_loss::is_overtaken;
 use super::mark::Mark;
 use super::member::Member;
 use super::refusal::Refusal;
@@ -133,8 +133,11 @@ impl SharedLog {
     /// the loss as if it had detected it.
     pub(crate) fn declare_loss(&self, state: &State) -> io::Result<bool> {
         let mut declared = self.member.host_state.lock().declared_loss;
-        let ending = declared.observe(state, self.member.nonce());
-        let is_overtaken = ending == Some(Ending::Overtaken);
+        let ends = declared.observe(&state.lease, self.member.nonce());
+        let is_overtaken = ends && {
+            let roster = self.connection.lock().roster()?;
+            is_overtaken(&roster, self.member.uptime())
+        };
         if is_overtaken {
             let name = &self.member.identity().name;
             let what = format!("host \"{name}\" was started with --accept-loss");
@@ -143,7 +146,7 @@ impl SharedLog {
                 "another host has claimed the store first. Unless it had --accept-loss too, it may \
                  have handled messages unguarded. This host now takes over and accepts the loss"
             );
-        } else if ending.is_some() {
+        } else if ends {
             tracing::warn!(
                 "another host is using the store, so --accept-loss declares no new loss of \
                  commits. If the database has lost commits that no host has reported, stop all \
