@@ -145,6 +145,10 @@ pub(crate) struct Status {
     /// Whether a forwarded request or a queue's move has used the channel since it was opened.
     /// Neither sends a batch, but both leave messages that the receiver can lose in a restore.
     pub(crate) has_forwarded: bool,
+    /// Whether that has happened since the scheduler's last sweep.
+    pub(crate) has_forwarded_lately: bool,
+    /// Whether restored messages are being handled, so that any output may be a duplicate.
+    pub(crate) may_repeat: bool,
     /// Whether the channel is allowed to send. This is false if, for example, an operator has
     /// paused the host or the transmission queue, or turned off that queue's trigger.
     pub(crate) may_send: bool,
@@ -274,6 +278,7 @@ impl Channel {
     /// channel compare its two ends and save the result, so that it can detect a later restore.
     pub(crate) fn note_forwarding(&self) {
         let mut status = self.status.lock();
+        status.has_forwarded_lately = true;
         if !std::mem::replace(&mut status.has_forwarded, true) && status.sent_batches == 0 {
             (status.is_in_step, status.wants_check) = (false, true);
         }

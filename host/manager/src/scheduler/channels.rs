@@ -20,6 +20,7 @@ use super::alarms::Subject;
 use super::catalog::Catalog;
 use super::context::Context;
 use super::notes::Notes;
+use super::restored_work::RestoredWork;
 use super::rows::{host_rows, read};
 use crate::contract::channel::{ChannelAction, ChannelTask};
 use crate::contract::command::Answer;
@@ -65,6 +66,7 @@ pub(crate) struct ChannelTable {
     /// The operator actions in progress. The scheduler polls them, so they complete even if the
     /// caller disconnects.
     pub(super) actions: Vec<ChannelTask>,
+    restored_work: RestoredWork,
 }
 
 /// A task that sends a channel's messages to another queue manager. Dropping it notifies the
@@ -204,19 +206,29 @@ impl ChannelTable {
     /// send, for example to learn whether the last batch arrived.
     ///
     /// The scheduler's regular check would miss them, because it skips empty queues.
-    pub(super) fn sweep(&self, cx: &mut Context) {
+    pub(super) fn sweep(&mut self, cx: &mut Context) {
+        if self.by_queue.is_empty() {
+            return;
+        }
+        let now = cx.shared.now();
+        let may_repeat = self.restored_work.is_recent(&cx.shared, now);
         let mut with_notices = Vec::new();
         for (queue, channel) in &self.by_queue {
             if channel.facts().is_owed {
                 cx.ready.push(queue);
             }
-            let progress = &channel.status.lock().progress;
+            let mut status = channel.status.lock();
+            status.may_repeat = may_repeat;
+            if std::mem::take(&mut status.has_forwarded_lately) && may_repeat {
+                status.progress.last_repeat = Some(now);
+            }
+            let progress = &status.progress;
             if progress.last_dead_letter.or(progress.last_repeat).is_some() {
                 with_notices.push(queue.clone());
             }
         }
         for queue in with_notices {
-            self.check_notices(cx, &queue, cx.shared.now());
+            self.check_notices(cx, &queue, now);
         }
     }
 

@@ -41,6 +41,7 @@ pub(crate) mod progress_alarms;
 pub(crate) mod recent_losses;
 pub mod recovery;
 pub(crate) mod restarts;
+mod restored_work;
 pub mod retention;
 pub(crate) mod rollouts;
 pub(crate) mod rows;

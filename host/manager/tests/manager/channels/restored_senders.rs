@@ -129,6 +129,24 @@ fn a_restored_senders_reset_raises_an_alarm() {
 }
 
 #[test]
+fn output_raises_an_alarm_while_a_restored_message_waits() {
+    let (mut paris, mut berlin) = pair();
+    paris.rig.define("in", &[]);
+    paris.rig.put("in", "payment");
+    let mut again = restored(&paris);
+    again.send_to(&mut berlin);
+    again.reset(SetAside);
+    again.send_to(&mut berlin);
+    assert!(!warns_of_duplicates(&mut again, 7_200_000));
+    again.order("repeated", &mut berlin);
+    assert!(warns_of_duplicates(&mut again, 1_000));
+    assert!(!warns_of_duplicates(&mut again, 7_200_000));
+    let homes = again.rig.handle.homes();
+    homes.reporter_for(&super::berlin()).sending();
+    assert!(warns_of_duplicates(&mut again, 1_000));
+}
+
+#[test]
 fn a_channel_that_is_defined_soon_after_a_restore_raises_an_alarm() {
     for (wait, is_raised) in [(1_000, true), (7 * 24 * 3_600_000, false)] {
         let mut again = restored(&Site::new("paris"));
