@@ -94,8 +94,10 @@ impl<'a> Context<'a> {
                 }
             }
             ")" => self.outer.pop().unwrap_or_default(),
-            // In parentheses, `VALUES` is a subquery, and has no columns to take its types from.
-            _ if is_any(token, &["values"]) && self.last[0] != "(" => Clause::Values,
+            // In a subquery or a union, `VALUES` has no columns to take its types from.
+            _ if is_any(token, &["values"]) && !is_any(self.last[0], &["(", "all", "union"]) => {
+                Clause::Values
+            }
             _ if is_any(token, &["set"]) => Clause::Set,
             _ if is_any(token, &CLAUSE_ENDS) => Clause::Other,
             _ => self.clause,
@@ -122,7 +124,10 @@ impl<'a> Context<'a> {
             || (is_any(operator, &["abs"]) && ends_value)
         {
             Position::IntegerFunction
-        } else if (is_any(operator, &FLOAT_FUNCTIONS) && ends_value) || next == "^" {
+        } else if (is_any(operator, &FLOAT_FUNCTIONS) && ends_value)
+            || next == "^"
+            || operator == "^"
+        {
             Position::NumericFunction
         } else if is_any(next, &["at"]) {
             Position::Zoned
