@@ -313,12 +313,13 @@ alarms! {
          attempt, without timestamps or random values. To get a new reply later, put a delayed \
          copy of the message instead of deferring it. This alarm clears an hour after the last \
          such request";
-    /// Within the last hour, a channel has been reset or defined after a restore or a repair, or
-    /// has sent a message from before one.
+    /// Within the last seven days, a channel has been reset or defined after a restore or a repair,
+    /// or has sent a message from before one.
     ChannelDuplicates = "channel-duplicates",
         "at the receiving queue manager, check the messages that have arrived since the restore \
          for duplicates, which have new ids. Keep checking until every restored message has been \
-         handled here, including the delayed ones. This alarm clears after an hour";
+         handled here and every schedule has caught up. Then clear this alarm with oncue channel \
+         stop and oncue channel reset --resend, or wait seven days";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.

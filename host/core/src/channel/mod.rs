@@ -184,6 +184,12 @@ pub enum Finding {
 }
 
 impl Progress {
+    /// Returns whether the channel has stopped by itself.
+    #[must_use]
+    pub fn has_fault(&self) -> bool {
+        (self.stop.as_ref()).is_some_and(|stop| stop.cause != StopCause::Operator)
+    }
+
     /// Checks the receiver's report, `theirs`, against the sender's record of which batches were
     /// delivered.
     ///

@@ -394,6 +394,7 @@ impl<'a> BulkUnit<'a> {
         if let Some((message, disposition)) = self.settles.last_mut()
             && let Disposition::Move { to, record, .. } = disposition
         {
+            crate::queues::lost_marks::note_redrive(shared, &message.header);
             let redriven = &shared.failing.redriven;
             if is_set_aside_from(message, to) {
                 // The other messages that a reset set aside get new ids when they are addressed

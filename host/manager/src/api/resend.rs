@@ -307,6 +307,7 @@ impl Messages<'_> {
         }
         // A claimed original no longer counts as ready, so its copy can replace it on a full queue.
         self.check_resend_room(&copy)?;
+        crate::queues::lost_marks::note_redrive(self.shared, &original.header);
         let (history, owner) = (&self.shared.history, held.owner);
         let amend = |put: &mut Put, unit: &mut Unit| {
             history.put(&put.queue, &put.header, Some(id));

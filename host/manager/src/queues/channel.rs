@@ -145,10 +145,14 @@ pub(crate) struct Status {
     /// Whether a forwarded request or a queue's move has used the channel since it was opened.
     /// Neither sends a batch, but both leave messages that the receiver can lose in a restore.
     pub(crate) has_forwarded: bool,
-    /// Whether that has happened since the scheduler's last sweep.
+    /// Whether that has happened since the two ends were last due to be compared.
     pub(crate) has_forwarded_lately: bool,
-    /// Whether restored messages are being handled, so that any output may be a duplicate.
+    /// The earliest time of the next such comparison.
+    pub(crate) next_comparison: Timestamp,
+    /// Whether a restored message was redriven or resent since the channel was last used.
     pub(crate) may_repeat: bool,
+    /// Whether the two ends are being compared although the channel may not send.
+    pub(crate) is_probing: bool,
     /// Whether the channel is allowed to send. This is false if, for example, an operator has
     /// paused the host or the transmission queue, or turned off that queue's trigger.
     pub(crate) may_send: bool,
@@ -210,8 +214,8 @@ impl Channel {
         let (is_new, now) = (row.is_none(), shared.now());
         let mut progress = row.map(|(progress, _)| progress).unwrap_or_default();
         // Both ends may have gone back to a time before this channel was first defined.
-        if is_new && super::lost_marks::recent_loss(shared.store.as_ref(), now)?.is_some() {
-            progress.last_repeat = Some(now);
+        if is_new {
+            progress.last_repeat = super::lost_marks::recent_loss(shared.store.as_ref(), now)?;
         }
         let (owner, first_id) = (shared.new_owner(), shared.store.next_id());
         let mut held = Vec::new();
@@ -274,14 +278,11 @@ impl Channel {
         Some(write_row(SENT, self.name.as_str(), &status.progress))
     }
 
-    /// Records that the channel carries something other than batches. The first call makes the
-    /// channel compare its two ends and save the result, so that it can detect a later restore.
+    /// Records that the channel carries something other than batches. It then soon compares its two
+    /// ends and saves the result, so that it detects a restore of the receiver.
     pub(crate) fn note_forwarding(&self) {
         let mut status = self.status.lock();
-        status.has_forwarded_lately = true;
-        if !std::mem::replace(&mut status.has_forwarded, true) && status.sent_batches == 0 {
-            (status.is_in_step, status.wants_check) = (false, true);
-        }
+        (status.has_forwarded, status.has_forwarded_lately) = (true, true);
     }
 
     pub(crate) fn attributes(&self) -> ChannelAttributes {

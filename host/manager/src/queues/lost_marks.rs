@@ -12,6 +12,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_store::{Store, StoreError};
 
+use super::ManagerState;
 use super::redriven::add_flag;
 use crate::contract::put::RESTORED;
 
@@ -21,8 +22,8 @@ const NAMESPACE: &str = "oncue/manager";
 /// the key that holds the time of the latest report for that queue.
 const KEY: &str = "lost-marks";
 
-/// How long after a loss a queue's first request is reported, in milliseconds.
-const REPORTED_FOR: Millis = 7 * 24 * 3_600_000;
+/// How long after a loss its possible duplicates are reported, in milliseconds.
+pub(crate) const REPORTED_FOR: Millis = 7 * 24 * 3_600_000;
 
 /// The maximum number of queues that [`reports`] returns.
 const MAX_REPORTS: usize = 1_000;
@@ -111,5 +112,15 @@ pub(crate) fn predates_loss(store: &dyn Store, header: &Header) -> bool {
 pub(crate) fn carry_over(store: &dyn Store, header: &mut Header) {
     if !is_flagged(&header.properties) && predates_loss(store, header) {
         add_flag(&mut header.properties, RESTORED);
+    }
+}
+
+/// Makes the channels report their next messages as possible duplicates, if the message that an
+/// operator is redriving or resending predates a loss.
+pub(crate) fn note_redrive(shared: &ManagerState, header: &Header) {
+    if predates_loss(&*shared.store, header) {
+        for channel in shared.channels.all() {
+            channel.status.lock().may_repeat = true;
+        }
     }
 }

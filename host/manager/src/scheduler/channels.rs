@@ -19,8 +19,8 @@ use oncue_store::{Recovered, StopReason};
 use super::alarms::Subject;
 use super::catalog::Catalog;
 use super::context::Context;
+use super::forwarding::follow_forwarding;
 use super::notes::Notes;
-use super::restored_work::RestoredWork;
 use super::rows::{host_rows, read};
 use crate::contract::channel::{ChannelAction, ChannelTask};
 use crate::contract::command::Answer;
@@ -28,6 +28,7 @@ use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
 use crate::queues::channel::Channel;
 use crate::queues::event::Event;
+use crate::queues::lost_marks::REPORTED_FOR;
 use crate::tasks::channel::Sender;
 
 pub(crate) type PlannedChannel = (ManagerName, ChannelDefinition);
@@ -39,7 +40,7 @@ pub(super) const CHANNEL_ROW: &str = "channel/";
 /// restart of the receiver.
 const RETRY_GRACE: Millis = 60_000;
 
-/// How long an alarm about sent messages stays raised, in milliseconds.
+/// How long the alarm `channel-dead-letters` stays raised, in milliseconds.
 ///
 /// A timeout is needed because the remote manager does not report when the problem is fixed.
 const NOTICE: Millis = 3_600_000;
@@ -66,7 +67,6 @@ pub(crate) struct ChannelTable {
     /// The operator actions in progress. The scheduler polls them, so they complete even if the
     /// caller disconnects.
     pub(super) actions: Vec<ChannelTask>,
-    restored_work: RestoredWork,
 }
 
 /// A task that sends a channel's messages to another queue manager. Dropping it notifies the
@@ -206,29 +206,19 @@ impl ChannelTable {
     /// send, for example to learn whether the last batch arrived.
     ///
     /// The scheduler's regular check would miss them, because it skips empty queues.
-    pub(super) fn sweep(&mut self, cx: &mut Context) {
-        if self.by_queue.is_empty() {
-            return;
-        }
-        let now = cx.shared.now();
-        let may_repeat = self.restored_work.is_recent(&cx.shared, now);
-        let mut with_notices = Vec::new();
+    pub(super) fn sweep(&self, cx: &mut Context) {
         for (queue, channel) in &self.by_queue {
+            let now = cx.shared.now();
+            follow_forwarding(&cx.shared, channel, now);
             if channel.facts().is_owed {
                 cx.ready.push(queue);
             }
-            let mut status = channel.status.lock();
-            status.may_repeat = may_repeat;
-            if std::mem::take(&mut status.has_forwarded_lately) && may_repeat {
-                status.progress.last_repeat = Some(now);
+            let status = channel.status.lock();
+            let latest = (status.progress.last_dead_letter).or(status.progress.last_repeat);
+            drop(status);
+            if latest.is_some() {
+                self.check_notices(cx, queue, now);
             }
-            let progress = &status.progress;
-            if progress.last_dead_letter.or(progress.last_repeat).is_some() {
-                with_notices.push(queue.clone());
-            }
-        }
-        for queue in with_notices {
-            self.check_notices(cx, &queue, now);
         }
     }
 
@@ -238,8 +228,8 @@ impl ChannelTable {
         let (mut dead_letters, mut duplicates) = (None, None);
         if let Some(channel) = self.by_queue.get(queue) {
             let (peer, progress) = (&channel.name, &channel.status.lock().progress);
-            let is_recent = |it: Option<Timestamp>| it.is_some_and(|it| now.since(it) < NOTICE);
-            dead_letters = is_recent(progress.last_dead_letter).then(|| {
+            let is_within = |it: Option<Timestamp>, span| it.is_some_and(|it| now.since(it) < span);
+            dead_letters = is_within(progress.last_dead_letter, NOTICE).then(|| {
                 format!(
                     "queue manager \"{peer}\" could not deliver some messages sent from here. It \
                      dead-lettered them ({total} in total, the latest within the last \
@@ -247,7 +237,7 @@ impl ChannelTable {
                     total = number_of(progress.dead_letters, "dead letter")
                 )
             });
-            duplicates = is_recent(progress.last_repeat).then(|| {
+            duplicates = is_within(progress.last_repeat, REPORTED_FOR).then(|| {
                 format!(
                     "queue manager \"{peer}\" may receive duplicates from here. After a \
                      restore or a repair, handlers, consumers, schedules and redrives can repeat \

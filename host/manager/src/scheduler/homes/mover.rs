@@ -73,7 +73,7 @@ pub(crate) async fn call(
 
 /// Spawns `work` on the async runtime that handles connections to other queue managers. The work is
 /// cancelled when this manager stops.
-pub(super) fn beside_loop(
+pub(in crate::scheduler) fn beside_loop(
     shared: &Arc<ManagerState>,
     work: impl Future<Output = ()> + Send + 'static,
 ) {

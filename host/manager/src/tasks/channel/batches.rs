@@ -166,7 +166,8 @@ impl Sender<'_> {
             .into_iter()
             .partition(|it| dead.contains(&it.header.id.sequence));
         let store = &*self.shared.store;
-        let may_repeat = self.channel.status.lock().may_repeat;
+        let may_repeat =
+            !next.is_empty() && std::mem::take(&mut self.channel.status.lock().may_repeat);
         if (next.iter()).any(|it| may_repeat || lost_marks::predates_loss(store, &it.header)) {
             progress.last_repeat = Some(self.shared.now());
         }

@@ -188,6 +188,20 @@ impl<'a> Sender<'a> {
         Ok(Continue(()))
     }
 
+    /// Makes the channel's first contact without sending a message. After a failure, the next
+    /// forwarded request causes another attempt.
+    pub(crate) async fn probe(&self) {
+        if let Ok(TransferAnswer::Stands(theirs)) = self.exchange(None).await {
+            let mut held = self.channel.held.lock().await;
+            let progress = self.channel.progress();
+            // The channel's task or an operator may have acted in the meantime.
+            if progress.origins.is_none() && !progress.has_fault() {
+                drop(self.compare(&mut held, &theirs).await);
+            }
+        }
+        self.channel.status.lock().is_probing = false;
+    }
+
     /// Returns whether `error` only shows that a channel with nothing to send has a token for
     /// forwarded requests alone. Such a token lacks the right `transfer`, which is no outage.
     fn only_forwards(&self, error: &LinkError) -> bool {

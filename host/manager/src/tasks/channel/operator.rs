@@ -56,6 +56,8 @@ impl Sender<'_> {
                 if self.doubts_backlog(&stop) {
                     // Repeated output and forwarded puts have new ids, so none is recognised.
                     progress.last_repeat = Some(self.shared.now());
+                } else if stop.cause == StopCause::Operator {
+                    progress.last_repeat = None;
                 }
                 if let Some(theirs) = &stop.seen {
                     progress.accept(self.channel.origin(), theirs);

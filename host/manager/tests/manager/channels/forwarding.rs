@@ -9,10 +9,24 @@ fn a_forwarded_request_lets_the_channel_detect_a_later_restore() {
     paris.rig.handle.homes().reporter_for(&berlin()).sending();
     paris.rig.advance(1_000);
     paris.send_to(&mut home);
-    let (mut paris, mut home) = (paris.restart(), restored(&home));
+    let mut home = restored(&home);
+    paris.rig.handle.homes().reporter_for(&berlin()).sending();
+    paris.rig.advance(31_000);
+    paris.send_to(&mut home);
+    assert_stopped(&mut paris, "receiver-restored", "store was restored");
+}
+
+#[test]
+fn a_paused_channel_detects_a_restore_that_followed_a_forwarded_request() {
+    let (mut paris, mut home) = pair();
+    paris.rig.define("to.berlin", &[("trigger", "none")]);
     paris.rig.handle.homes().reporter_for(&berlin()).sending();
     paris.rig.advance(1_000);
     paris.send_to(&mut home);
+    let mut home = restored(&home);
+    paris.rig.define("to.berlin", &[("trigger", "first")]);
+    let mut paris = paris.restart();
+    paris.order("one", &mut home);
     assert_stopped(&mut paris, "receiver-restored", "store was restored");
 }
 

@@ -6,6 +6,8 @@ use oncue_core::outcome::CallEnd;
 use oncue_core::unit_of_work::{
     Disposition, OwnerId, RecordChange, RecordKind, Settle, StateWrite, Unit,
 };
+use oncue_manager::api::Edit;
+use oncue_manager::api::OriginalAction::Keep;
 use oncue_manager::contract::channel::ResetChoice::{Resend, SetAside};
 use oncue_manager::contract::home::MoveOrder;
 use oncue_store::Store as _;
@@ -120,7 +122,8 @@ fn a_restored_senders_reset_raises_an_alarm() {
     let mut again = again.restart();
     again.send_to(&mut berlin);
     assert!(warns_of_duplicates(&mut again, 1_000));
-    assert!(!warns_of_duplicates(&mut again, 3_600_000));
+    assert!(warns_of_duplicates(&mut again, 6 * 24 * 3_600_000));
+    assert!(!warns_of_duplicates(&mut again, 24 * 3_600_000));
     again.order("new", &mut berlin);
     assert!(!warns_of_duplicates(&mut again, 1_000));
     assert_eq!(again.redrive(), 1);
@@ -129,20 +132,25 @@ fn a_restored_senders_reset_raises_an_alarm() {
 }
 
 #[test]
-fn output_raises_an_alarm_while_a_restored_message_waits() {
+fn the_alarm_returns_at_the_next_use_after_a_restored_message_was_resent() {
     let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
     paris.rig.define("in", &[]);
     paris.rig.put("in", "payment");
+    let message = paris.rig.browse("in").remove(0).message;
     let mut again = restored(&paris);
     again.send_to(&mut berlin);
     again.reset(SetAside);
-    again.send_to(&mut berlin);
-    assert!(!warns_of_duplicates(&mut again, 7_200_000));
+    again.stop();
+    again.reset(Resend);
+    again.order("new", &mut berlin);
+    assert!(!warns_of_duplicates(&mut again, 1_000));
+
+    let (handle, queue) = (again.rig.handle.clone(), name("in"));
+    let copy = handle.messages().copy_of(&queue, &message, Edit::default());
+    let resend = (handle.messages()).resend(&queue, &message, copy.unwrap(), Keep, None);
+    again.rig.ask(resend).unwrap();
     again.order("repeated", &mut berlin);
-    assert!(warns_of_duplicates(&mut again, 1_000));
-    assert!(!warns_of_duplicates(&mut again, 7_200_000));
-    let homes = again.rig.handle.homes();
-    homes.reporter_for(&super::berlin()).sending();
     assert!(warns_of_duplicates(&mut again, 1_000));
 }
 
