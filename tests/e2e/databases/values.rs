@@ -186,6 +186,8 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
     let both_zones = "SELECT timestamp '2026-01-01' < $1 AND timestamptz '2026-02-01 00:00Z' > $1";
     let outer_cast = "SELECT (0.5::float8 * $1)::numeric > 0 AND 0.3 + $1 - 1 = 0.3";
     let zoned = "SELECT $1 AT TIME ZONE 'Europe/Berlin' = timestamptz '2026-01-31 11:00Z'";
+    let noon_text = "text:2026-01-31T12:00:00Z";
+    let single = "SELECT ($1 * 0.5::real)::numeric = 1234567";
     let reused = "SELECT $1 * interval '1 day' > '1 hour' AND 0.3 + $1 - 1 = 0.3";
     for (sql, value, cast) in [
         ("SELECT 1000 / $1 > 333", "numeric:3", "$1::numeric"),
@@ -210,6 +212,8 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
         (both_zones, ahead, "$1::timestamptz"),
         ("SELECT $1::date < $1", ahead, "$1::timestamptz"),
         (zoned, noon, "$1::timestamp"),
+        ("SELECT $1::date < $1", noon_text, "$1::timestamptz"),
+        (single, "integer:2469134", "$1::integer"),
         ("SELECT date '2026-02-01' < $1", ahead, "$1::timestamp"),
         ("SELECT date '2026-01-31' < $1", noon, "$1::timestamp"),
     ] {

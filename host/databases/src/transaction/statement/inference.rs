@@ -39,7 +39,7 @@ const DATATYPE_MISMATCH: &str = "42804";
 /// Returns whether PostgreSQL could misread any of the values.
 pub(super) fn needs_check(values: &[Value]) -> bool {
     values.iter().any(|value| match value {
-        Value::Single(scalar) => sql_type(scalar).is_some() || is_number_as_text(scalar),
+        Value::Single(scalar) => sql_type(scalar).is_some() || is_typed_text(scalar),
         Value::Array(items) => !items.is_empty(),
     })
 }
@@ -114,6 +114,21 @@ fn changes_other_operands<'a>(
 ) -> bool {
     let (position, is_reused) = (|| usage().0.position, || usage().0.is_reused());
     match (scalar, read_as) {
+        // With any other type of number, the operation would have double precision.
+        (Scalar::Integer(_) | Scalar::Float(_) | Scalar::Text(_), "real")
+            if position() == Position::Arithmetic =>
+        {
+            true
+        }
+        (Scalar::Text(text), "date") => is_timestamp(text) && !is_midnight(text) && is_reused(),
+        // Without a cast, all uses are probably columns of this type.
+        (Scalar::Text(text), "timestamp") => {
+            let has_offset = || {
+                text.get(10..)
+                    .is_some_and(|it| it.contains(['+', '-', 'Z']))
+            };
+            is_timestamp(text) && has_offset() && is_reused() && usage().0.has_cast
+        }
         (Scalar::Integer(_), "real" | "float8") => {
             is_reused() || position() == Position::IntegerFunction
         }
@@ -138,7 +153,10 @@ fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> St
         Value::Single(_) => "",
         Value::Array(_) => "[]",
     };
-    let cast = sql_type(misread).unwrap_or("numeric");
+    let cast = match misread {
+        Scalar::Text(text) if is_timestamp(text) => "timestamptz",
+        other => sql_type(other).unwrap_or("numeric"),
+    };
     let cast = format!("${number}::{cast}{suffix}");
     match misread {
         _ if is_reused => {
@@ -152,9 +170,18 @@ fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> St
     }
 }
 
-/// Returns whether `scalar` is a string that holds a number. Most kits send decimals as strings.
-fn is_number_as_text(scalar: &Scalar) -> bool {
-    matches!(scalar, Scalar::Text(text) if text.trim().parse::<f64>().is_ok())
+/// Returns whether `scalar` is a string that holds a number or a timestamp. Most kits send decimals
+/// and timestamps as strings.
+fn is_typed_text(scalar: &Scalar) -> bool {
+    matches!(scalar, Scalar::Text(text) if text.trim().parse::<f64>().is_ok() || is_timestamp(text))
+}
+
+/// Returns whether `text` starts with a date in ISO format, followed by a time.
+fn is_timestamp(text: &str) -> bool {
+    matches!(
+        text.as_bytes(),
+        [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b' ', ..]
+    )
 }
 
 /// Returns whether reading `scalar` as the type `read_as` can silently change a result.

@@ -31,6 +31,8 @@ pub(super) enum Position {
     NumericFunction,
     /// The left operand of `AT TIME ZONE`.
     Zoned,
+    /// An operand of a sum, a difference, a product or a quotient.
+    Arithmetic,
     #[default]
     Other,
 }
@@ -44,6 +46,8 @@ pub(super) struct Placeholder<'a> {
     pub(super) position: Position,
     /// The cast that every use has, if there is one.
     cast: Option<Cast<'a>>,
+    /// Whether at least one use has a cast.
+    pub(super) has_cast: bool,
     uses: usize,
 }
 
@@ -131,6 +135,11 @@ impl<'a> Context<'a> {
             Position::NumericFunction
         } else if is_any(next, &["at"]) {
             Position::Zoned
+        } else if [last, next]
+            .iter()
+            .any(|it| is_any(it, &["+", "-", "*", "/"]))
+        {
+            Position::Arithmetic
         } else {
             Position::Other
         }
@@ -160,6 +169,7 @@ pub(super) fn scan(sql: &str, count: usize) -> (Vec<Placeholder<'_>>, bool) {
                 it.position = context.position(tokens.clone().next().unwrap_or_default());
                 it.cast = cast;
             }
+            it.has_cast |= cast.is_some();
             (it.cast, it.uses) = (it.cast.filter(is_same), it.uses + 1);
         }
         divides |= token == "/";
@@ -170,7 +180,7 @@ pub(super) fn scan(sql: &str, count: usize) -> (Vec<Placeholder<'_>>, bool) {
 
 #[cfg(test)]
 mod tests {
-    use super::Position::{Assigned, IntegerFunction, NumericFunction, Other, Zoned};
+    use super::Position::{Arithmetic, Assigned, IntegerFunction, NumericFunction, Other, Zoned};
     use super::scan;
 
     #[test]
@@ -182,11 +192,11 @@ mod tests {
             ("UPDATE t SET b = '$1', a = $1", Assigned),
             ("UPDATE t SET a = $2 WHERE b = $1", Other),
             ("UPDATE t SET a = b = $1", Other),
-            ("UPDATE t SET a = $1 / b", Other),
-            ("INSERT INTO t VALUES (1000 / $1)", Other),
+            ("UPDATE t SET a = $1 / b", Arithmetic),
+            ("INSERT INTO t VALUES (1000 / $1)", Arithmetic),
             ("INSERT INTO t VALUES (coalesce($1, now()))", Other),
             ("SELECT * FROM (VALUES (1), ($1)) v", Other),
-            ("SELECT 1 + $1, abs($1)", Other),
+            ("SELECT 1 + $1, abs($1)", Arithmetic),
             ("INSERT INTO t VALUES (ABS(($1)))", IntegerFunction),
             ("SELECT CASE WHEN a THEN +$1 END", IntegerFunction),
             ("SELECT round($1 /* fee */)", NumericFunction),
