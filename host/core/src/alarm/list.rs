@@ -318,8 +318,8 @@ alarms! {
     ChannelDuplicates = "channel-duplicates",
         "at the receiving queue manager, check the messages that have arrived since the restore \
          for duplicates, which have new ids. Keep checking until every restored message has been \
-         handled here and every schedule has caught up. Then clear this alarm with oncue channel \
-         stop and oncue channel reset --resend, or wait seven days";
+         handled here and every schedule has caught up. Then clear this alarm by stopping the \
+         channel and resetting it with --resend, or wait seven days";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
