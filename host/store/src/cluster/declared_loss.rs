@@ -1,7 +1,7 @@
 //! Tracks whether `--accept-loss` stands for a loss of commits that no host has detected.
 //!
 //! A database that is restored from its own backup looks intact to hosts without a local copy. The
-//! flag declares that loss only if the store had no live owner when this host started. Otherwise a
+//! flag declares that loss unless another host keeps the store while this one starts. Otherwise a
 //! host that was started with the flag long ago would suspend the queues at an unattended failover.
 
 use oncue_core::time::Millis;

@@ -374,7 +374,7 @@ impl<'a> Sender<'a> {
                     sender: channel.origin(),
                     receiver: theirs.origin,
                 });
-                // Otherwise the ids become durable with the first batch.
+                // The first batch saves the ids, but a channel that forwards may never send one.
                 if progress.confirmed.number == 0 && channel.status.lock().has_forwarded {
                     self.save(progress, Unit::default(), held).await?;
                 } else {
