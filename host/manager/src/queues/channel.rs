@@ -1,6 +1,7 @@
 //! The sender-side state of each channel, shared by the scheduler, the channel's task and the API.
 
 pub(crate) mod blocked_groups;
+mod forwarding;
 pub(crate) mod repeats;
 
 use std::collections::BTreeMap;
@@ -142,17 +143,9 @@ pub(crate) struct Status {
     /// Whether the channel must contact the remote queue manager even if it has no messages to
     /// send, to check that both ends agree on which batch was delivered last.
     pub(crate) wants_check: bool,
-    /// Whether a forwarded request or a queue's move has used the channel since it was opened.
-    /// Neither sends a batch, but both leave messages that the receiver can lose in a restore.
-    pub(crate) has_forwarded: bool,
-    /// Whether that has happened since the two ends were last due to be compared.
-    pub(crate) has_forwarded_lately: bool,
-    /// The earliest time of the next such comparison.
-    pub(crate) next_comparison: Timestamp,
+    pub(crate) forwarding: forwarding::Forwarding,
     /// Whether a restored message was redriven or resent since the channel was last used.
     pub(crate) may_repeat: bool,
-    /// Whether the two ends are being compared although the channel may not send.
-    pub(crate) is_probing: bool,
     /// Whether the channel is allowed to send. This is false if, for example, an operator has
     /// paused the host or the transmission queue, or turned off that queue's trigger.
     pub(crate) may_send: bool,
@@ -281,8 +274,7 @@ impl Channel {
     /// Records that the channel carries something other than batches. It then soon compares its two
     /// ends and saves the result, so that it detects a restore of the receiver.
     pub(crate) fn note_forwarding(&self) {
-        let mut status = self.status.lock();
-        (status.has_forwarded, status.has_forwarded_lately) = (true, true);
+        self.status.lock().forwarding.note_use();
     }
 
     pub(crate) fn attributes(&self) -> ChannelAttributes {

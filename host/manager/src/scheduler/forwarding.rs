@@ -3,15 +3,12 @@
 
 use std::sync::Arc;
 
-use oncue_core::time::{Millis, Timestamp};
+use oncue_core::time::Timestamp;
 
 use super::homes::mover::beside_loop;
 use crate::queues::ManagerState;
 use crate::queues::channel::Channel;
 use crate::tasks::channel::Sender;
-
-/// The minimum time between two comparisons, in milliseconds.
-const INTERVAL: Millis = 30_000;
 
 /// Starts a comparison if `channel` has been used since the last one, and the next one is due.
 pub(super) fn follow_forwarding(
@@ -20,10 +17,9 @@ pub(super) fn follow_forwarding(
     now: Timestamp,
 ) {
     let mut status = channel.status.lock();
-    if !status.has_forwarded_lately || now < status.next_comparison {
+    if !status.forwarding.take_due_comparison(now) {
         return;
     }
-    (status.has_forwarded_lately, status.next_comparison) = (false, now.after(INTERVAL));
     (status.is_in_step, status.wants_check) = (false, true);
     if std::mem::take(&mut status.may_repeat) {
         status.progress.last_repeat = Some(now);
@@ -32,7 +28,7 @@ pub(super) fn follow_forwarding(
     // the first contact cannot wait, because it records the receiver's id.
     let is_held = !status.may_send || status.progress.stop.is_some();
     let is_first = status.progress.origins.is_none() && !status.progress.has_fault();
-    if is_held && is_first && !std::mem::replace(&mut status.is_probing, true) {
+    if is_held && is_first && !std::mem::replace(&mut status.forwarding.is_probing, true) {
         drop(status);
         let (state, channel) = (Arc::clone(shared), Arc::clone(channel));
         beside_loop(shared, async move {

@@ -199,7 +199,7 @@ impl<'a> Sender<'a> {
                 drop(self.compare(&mut held, &theirs).await);
             }
         }
-        self.channel.status.lock().is_probing = false;
+        self.channel.status.lock().forwarding.is_probing = false;
     }
 
     /// Returns whether `error` only shows that a channel with nothing to send has a token for
@@ -207,7 +207,7 @@ impl<'a> Sender<'a> {
     fn only_forwards(&self, error: &LinkError) -> bool {
         matches!(error, LinkError::Refused { code, .. } if code == Code::NotPermitted.as_str())
             && self.shared.depth(&self.channel.queue) == 0
-            && self.channel.status.lock().has_forwarded
+            && self.channel.status.lock().forwarding.has_forwarded()
     }
 
     /// Sends one request and waits for its answer, within the channel's timeout.
@@ -375,7 +375,9 @@ impl<'a> Sender<'a> {
                     receiver: theirs.origin,
                 });
                 // The first batch saves the ids, but a channel that forwards may never send one.
-                if progress.confirmed.number == 0 && channel.status.lock().has_forwarded {
+                if progress.confirmed.number == 0
+                    && channel.status.lock().forwarding.has_forwarded()
+                {
                     self.save(progress, Unit::default(), held).await?;
                 } else {
                     channel.status.lock().set_progress(progress, held);
