@@ -171,6 +171,10 @@ pub struct Progress {
     /// or sent one that predates a restore or a repair.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_repeat: Option<Timestamp>,
+    /// The time of the latest redrive of a restored message for which an operator has cleared the
+    /// alarm.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checked_redrive: Option<Timestamp>,
 }
 
 /// Whether a channel's sender and receiver agree on which batch of messages was delivered last.

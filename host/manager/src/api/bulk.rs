@@ -21,6 +21,7 @@ use super::pending_puts::{RedrivenKeys, pending_key};
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::contract::original_put::FirstId;
+use crate::queues::lost_marks::note_redrive;
 use crate::queues::pending::settlement;
 use crate::queues::redriven::mark_redriven;
 use crate::queues::{Phase, QueueState, Settler};
@@ -363,6 +364,7 @@ struct BulkUnit<'a> {
     puts: Vec<Put>,
     put_bytes: u64,
     keys: RedrivenKeys,
+    is_redrive: bool,
 }
 
 impl<'a> BulkUnit<'a> {
@@ -374,6 +376,7 @@ impl<'a> BulkUnit<'a> {
             puts: Vec::new(),
             put_bytes: 0,
             keys: RedrivenKeys::default(),
+            is_redrive: false,
         }
     }
 
@@ -394,7 +397,7 @@ impl<'a> BulkUnit<'a> {
         if let Some((message, disposition)) = self.settles.last_mut()
             && let Disposition::Move { to, record, .. } = disposition
         {
-            crate::queues::lost_marks::note_redrive(shared, &message.header);
+            self.is_redrive = true;
             let redriven = &shared.failing.redriven;
             if is_set_aside_from(message, to) {
                 // The other messages that a reset set aside get new ids when they are addressed
@@ -462,6 +465,7 @@ impl<'a> BulkUnit<'a> {
             settles,
             puts,
             keys,
+            is_redrive,
             ..
         } = self;
         let count = settles.len() as u64;
@@ -491,6 +495,10 @@ impl<'a> BulkUnit<'a> {
                 }
             }
             shared.check_no_move(queue)?;
+            if is_redrive {
+                let headers = settles.iter().map(|(message, _)| &message.header);
+                unit.writes.extend(note_redrive(shared, headers));
+            }
             shared.store.commit(unit).await?;
             shared.settled(queue, held.places.iter().map(|(_, sequence)| *sequence));
             for (message, disposition) in &settles {

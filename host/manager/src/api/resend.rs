@@ -21,6 +21,7 @@ use crate::contract::original_put::{FIRST_ID, IMPORTED_FROM};
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::reply::{NO_REQUEST, is_reply_queue, request_of};
 use crate::queues::declared::RedriveRoom;
+use crate::queues::lost_marks::note_redrive;
 use crate::queues::redriven::{REPORT_EXPIRY, RESENT_FROM};
 use crate::tasks::request_marks::deletion_if_marked;
 
@@ -307,10 +308,11 @@ impl Messages<'_> {
         }
         // A claimed original no longer counts as ready, so its copy can replace it on a full queue.
         self.check_resend_room(&copy)?;
-        crate::queues::lost_marks::note_redrive(self.shared, &original.header);
         let (history, owner) = (&self.shared.history, held.owner);
         let amend = |put: &mut Put, unit: &mut Unit| {
             history.put(&put.queue, &put.header, Some(id));
+            let record = note_redrive(self.shared, [&original.header]);
+            unit.writes.extend(record);
             if let Some(settle) = settle.take() {
                 unit.owner = Some(owner);
                 unit.settles.push(settle);

@@ -24,6 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::ManagerState;
+use super::lost_marks::{RestoredRedrive, recent_loss};
 use crate::contract::channel::{ChannelLink, ChannelView, InDoubtView};
 use crate::contract::error::ApiError;
 
@@ -59,6 +60,7 @@ pub(crate) struct Channels {
     pub(crate) link: Option<Arc<dyn ChannelLink>>,
     pub(crate) by_name: RwLock<BTreeMap<ManagerName, Arc<Channel>>>,
     pub(crate) repeats: repeats::RepeatLog,
+    pub(crate) restored_redrive: RestoredRedrive,
 }
 
 impl Channels {
@@ -67,6 +69,7 @@ impl Channels {
             link,
             by_name: RwLock::default(),
             repeats: repeats::RepeatLog::default(),
+            restored_redrive: RestoredRedrive::default(),
         }
     }
 
@@ -144,8 +147,6 @@ pub(crate) struct Status {
     /// send, to check that both ends agree on which batch was delivered last.
     pub(crate) wants_check: bool,
     pub(crate) forwarding: forwarding::Forwarding,
-    /// Whether a restored message was redriven or resent since the channel was last used.
-    pub(crate) may_repeat: bool,
     /// Whether the channel is allowed to send. This is false if, for example, an operator has
     /// paused the host or the transmission queue, or turned off that queue's trigger.
     pub(crate) may_send: bool,
@@ -208,8 +209,9 @@ impl Channel {
         let mut progress = row.map(|(progress, _)| progress).unwrap_or_default();
         // Both ends may have gone back to a time before this channel was first defined.
         if is_new {
-            progress.last_repeat = super::lost_marks::recent_loss(shared.store.as_ref(), now)?;
+            progress.last_repeat = recent_loss(shared.store.as_ref(), now)?;
         }
+        shared.channels.restored_redrive.load(&*shared.store)?;
         let (owner, first_id) = (shared.new_owner(), shared.store.next_id());
         let mut held = Vec::new();
         for id in progress.in_doubt.iter().flat_map(|batch| &batch.members) {

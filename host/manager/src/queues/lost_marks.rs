@@ -11,6 +11,7 @@ use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_store::{Store, StoreError};
+use parking_lot::Mutex;
 
 use super::ManagerState;
 use super::redriven::add_flag;
@@ -21,6 +22,9 @@ const NAMESPACE: &str = "oncue/manager";
 /// The key that holds the time of the latest loss. With a slash and a queue's name appended, it is
 /// the key that holds the time of the latest report for that queue.
 const KEY: &str = "lost-marks";
+
+/// The key that holds the time of [`RestoredRedrive`].
+const REDRIVE_KEY: &str = "restored-redrive";
 
 /// How long after a loss its possible duplicates are reported, in milliseconds.
 pub(crate) const REPORTED_FOR: Millis = 7 * 24 * 3_600_000;
@@ -104,7 +108,12 @@ pub(crate) fn accept_flag(sent: &[(String, String)], header: &mut Header) {
 
 /// Returns whether a message predates a restore or a repair, under its current or an earlier id.
 pub(crate) fn predates_loss(store: &dyn Store, header: &Header) -> bool {
-    is_flagged(&header.properties) || header.id.origin != store.next_id().origin
+    predates_origin(store.next_id().origin, header)
+}
+
+/// Returns the same as [`predates_loss`], given the `origin` of the store's new message ids.
+pub(crate) fn predates_origin(origin: u32, header: &Header) -> bool {
+    is_flagged(&header.properties) || header.id.origin != origin
 }
 
 /// Adds the property [`RESTORED`] to `header` if the message predates a loss. Call this before the
@@ -115,12 +124,33 @@ pub(crate) fn carry_over(store: &dyn Store, header: &mut Header) {
     }
 }
 
-/// Makes the channels report their next messages as possible duplicates, if the message that an
-/// operator is redriving or resending predates a loss.
-pub(crate) fn note_redrive(shared: &ManagerState, header: &Header) {
-    if predates_loss(&*shared.store, header) {
-        for channel in shared.channels.all() {
-            channel.status.lock().may_repeat = true;
-        }
+/// The last time that an operator redrove or resent a message that predates a loss. That message's
+/// handler or consumer may repeat output on any channel.
+#[derive(Debug, Default)]
+pub(crate) struct RestoredRedrive(Mutex<Option<Timestamp>>);
+
+impl RestoredRedrive {
+    pub(crate) fn load(&self, store: &dyn Store) -> Result<(), StoreError> {
+        let stored = read_time(store, REDRIVE_KEY)?;
+        let mut time = self.0.lock();
+        *time = stored.max(*time);
+        Ok(())
     }
+
+    pub(crate) fn time(&self) -> Option<Timestamp> {
+        *self.0.lock()
+    }
+}
+
+/// Records that the messages with `headers` are being redriven or resent, if any of them predates a
+/// loss. Returns the write that must be committed with them.
+pub(crate) fn note_redrive<'a>(
+    shared: &ManagerState,
+    headers: impl IntoIterator<Item = &'a Header>,
+) -> Option<StateWrite> {
+    let origin = shared.channels.all().first()?.origin();
+    headers.into_iter().find(|it| predates_origin(origin, it))?;
+    let now = shared.now();
+    *shared.channels.restored_redrive.0.lock() = Some(now);
+    Some(write_time(REDRIVE_KEY.to_owned(), now))
 }

@@ -216,7 +216,7 @@ impl ChannelTable {
             let status = channel.status.lock();
             let latest = (status.progress.last_dead_letter).or(status.progress.last_repeat);
             drop(status);
-            if latest.is_some() {
+            if latest.is_some() || cx.shared.channels.restored_redrive.time().is_some() {
                 self.check_notices(cx, queue, now);
             }
         }
@@ -237,7 +237,9 @@ impl ChannelTable {
                     total = number_of(progress.dead_letters, "dead letter")
                 )
             });
-            duplicates = is_within(progress.last_repeat, REPORTED_FOR).then(|| {
+            let redrive = cx.shared.channels.restored_redrive.time();
+            let unchecked = redrive.filter(|_| redrive != progress.checked_redrive);
+            duplicates = is_within(progress.last_repeat.max(unchecked), REPORTED_FOR).then(|| {
                 format!(
                     "queue manager \"{peer}\" may receive duplicates from here. After a \
                      restore or a repair, handlers, consumers, schedules and redrives can repeat \

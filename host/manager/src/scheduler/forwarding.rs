@@ -21,9 +21,6 @@ pub(super) fn follow_forwarding(
         return;
     }
     (status.is_in_step, status.wants_check) = (false, true);
-    if std::mem::take(&mut status.may_repeat) {
-        status.progress.last_repeat = Some(now);
-    }
     // A pause or an operator's stop holds the channel's task, but not the forwarded requests. Only
     // the first contact cannot wait, because it records the receiver's id.
     let is_held = !status.may_send || status.progress.stop.is_some();

@@ -165,15 +165,13 @@ impl Sender<'_> {
         let (set_aside, next): (Vec<_>, Vec<_>) = taken
             .into_iter()
             .partition(|it| dead.contains(&it.header.id.sequence));
-        let store = &*self.shared.store;
-        let may_repeat =
-            !next.is_empty() && std::mem::take(&mut self.channel.status.lock().may_repeat);
-        if (next.iter()).any(|it| may_repeat || lost_marks::predates_loss(store, &it.header)) {
+        let origin = self.channel.origin();
+        if (next.iter()).any(|it| lost_marks::predates_origin(origin, &it.header)) {
             progress.last_repeat = Some(self.shared.now());
         }
         progress.in_doubt = (!next.is_empty()).then(|| InDoubt {
             position: Position {
-                origin: self.channel.origin(),
+                origin,
                 number: progress.next_number(),
                 nonce: self.shared.random.secret() as u64,
             },

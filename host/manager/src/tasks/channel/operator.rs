@@ -58,6 +58,7 @@ impl Sender<'_> {
                     progress.last_repeat = Some(self.shared.now());
                 } else if stop.cause == StopCause::Operator {
                     progress.last_repeat = None;
+                    progress.checked_redrive = self.shared.channels.restored_redrive.time();
                 }
                 if let Some(theirs) = &stop.seen {
                     progress.accept(self.channel.origin(), theirs);

@@ -132,7 +132,7 @@ fn a_restored_senders_reset_raises_an_alarm() {
 }
 
 #[test]
-fn the_alarm_returns_at_the_next_use_after_a_restored_message_was_resent() {
+fn the_alarm_returns_when_a_restored_message_is_resent() {
     let (mut paris, mut berlin) = pair();
     paris.order("one", &mut berlin);
     paris.rig.define("in", &[]);
@@ -150,8 +150,12 @@ fn the_alarm_returns_at_the_next_use_after_a_restored_message_was_resent() {
     let copy = handle.messages().copy_of(&queue, &message, Edit::default());
     let resend = (handle.messages()).resend(&queue, &message, copy.unwrap(), Keep, None);
     again.rig.ask(resend).unwrap();
-    again.order("repeated", &mut berlin);
     assert!(warns_of_duplicates(&mut again, 1_000));
+    let mut again = again.restart();
+    assert!(warns_of_duplicates(&mut again, 1_000));
+    again.stop();
+    again.reset(Resend);
+    assert!(!warns_of_duplicates(&mut again.restart(), 1_000));
 }
 
 #[test]
