@@ -212,6 +212,11 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
         (both_zones, ahead, "$1::timestamptz"),
         ("SELECT $1::date < $1", ahead, "$1::timestamptz"),
         (zoned, noon, "$1::timestamp"),
+        (
+            "SELECT timezone('Europe/Berlin', $1) = timestamptz '2026-01-31 11:00Z'",
+            noon,
+            "$1::timestamp",
+        ),
         ("SELECT $1::date < $1", noon_text, "$1::timestamptz"),
         (single, "integer:2469134", "$1::integer"),
         ("SELECT date '2026-02-01' < $1", ahead, "$1::timestamp"),

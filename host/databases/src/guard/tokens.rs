@@ -79,7 +79,6 @@ impl<'a> Iterator for Tokens<'a> {
 
 /// The tokens of a statement as text. A parameter such as `$12` is one token, and every other
 /// digit or operator character is a token of its own. Quoted text is reduced to a quote.
-#[derive(Clone)]
 pub(crate) struct Pieces<'a>(Tokens<'a>);
 
 impl<'a> Pieces<'a> {

@@ -1,14 +1,33 @@
 //! Describes how a statement uses its parameters.
 //!
-//! This module only looks at the tokens around each `$N`, in one pass. It does not parse SQL, so
+//! This module only looks at the tokens around each `$N`. It does not parse SQL, so
 //! the result is only good for deciding whether an inferred type needs a cast.
 
 use crate::guard::Pieces;
 
 /// The functions for which PostgreSQL prefers a float to a `numeric` if the argument has no type.
-const FLOAT_FUNCTIONS: [&str; 14] = [
-    "abs", "ceil", "ceiling", "exp", "floor", "ln", "log", "log10", "pow", "power", "round",
-    "sign", "sqrt", "trunc",
+const FLOAT_FUNCTIONS: [&str; 15] = [
+    "abs",
+    "ceil",
+    "ceiling",
+    "exp",
+    "floor",
+    "ln",
+    "log",
+    "log10",
+    "pow",
+    "power",
+    "round",
+    "sign",
+    "sqrt",
+    "trunc",
+    "width_bucket",
+];
+
+/// The keywords after which a parenthesis groups an expression.
+const BEFORE_EXPRESSION: [&str; 12] = [
+    "select", "where", "having", "on", "and", "or", "not", "between", "case", "when", "then",
+    "else",
 ];
 
 /// The keywords that can end a `VALUES` or `SET` clause.
@@ -29,7 +48,7 @@ pub(super) enum Position {
     IntegerFunction,
     /// The operand of another function that PostgreSQL has for `numeric`, but computes with floats.
     NumericFunction,
-    /// The left operand of `AT TIME ZONE`.
+    /// The left operand of `AT TIME ZONE`, or the last argument of `timezone`.
     Zoned,
     /// An operand of a sum, a difference, a product or a quotient.
     Arithmetic,
@@ -77,10 +96,9 @@ enum Clause {
 struct Context<'a> {
     /// The last three tokens, the latest first.
     last: [&'a str; 3],
-    /// The last token that is not an opening parenthesis, and the token before it.
-    operator: [&'a str; 2],
     clause: Clause,
-    outer: Vec<Clause>,
+    /// For each open parenthesis, the clause around it and the token before it.
+    outer: Vec<(Clause, &'a str)>,
 }
 
 fn is_any(token: &str, words: &[&str]) -> bool {
@@ -91,13 +109,13 @@ impl<'a> Context<'a> {
     fn advance(&mut self, token: &'a str) {
         self.clause = match token {
             "(" => {
-                self.outer.push(self.clause);
+                self.outer.push((self.clause, self.last[0]));
                 match self.clause {
                     Clause::Values => Clause::Row,
                     _ => Clause::Other,
                 }
             }
-            ")" => self.outer.pop().unwrap_or_default(),
+            ")" => self.outer.pop().unwrap_or_default().0,
             // In a subquery or a union, `VALUES` has no columns to take its types from.
             _ if is_any(token, &["values"]) && !is_any(self.last[0], &["(", "all", "union"]) => {
                 Clause::Values
@@ -106,34 +124,37 @@ impl<'a> Context<'a> {
             _ if is_any(token, &CLAUSE_ENDS) => Clause::Other,
             _ => self.clause,
         };
-        if token != "(" {
-            self.operator = [token, self.last[0]];
-        }
         self.last = [token, self.last[0], self.last[1]];
+    }
+
+    /// Returns whether the next token starts an argument of one of `functions`.
+    fn starts_argument_of(&self, functions: &[&str]) -> bool {
+        is_any(self.last[0], &["(", ","])
+            && (self.outer.last()).is_some_and(|(_, name)| is_any(name, functions))
     }
 
     /// Returns the position of a parameter that is followed by the token `next`.
     fn position(&self, next: &str) -> Position {
-        let ([last, _, third], [operator, left]) = (self.last, self.operator);
+        let [last, second, third] = self.last;
         let ends_value = is_any(next, &["", ",", ")", ";"]) || is_any(next, &CLAUSE_ENDS);
         let starts_value = match self.clause {
             Clause::Row => is_any(last, &["(", ","]),
             Clause::Set => last == "=" && is_any(third, &["set", ","]),
-            Clause::Values | Clause::Other => false,
+            // A later row with one column has lost its parentheses.
+            Clause::Values => last == ",",
+            Clause::Other => false,
         };
+        let is_argument_of = |functions: &[&str]| ends_value && self.starts_argument_of(functions);
         if starts_value && ends_value {
             Position::Assigned
-        } else if (operator == "+" && is_any(left, &OPERAND_STARTS))
-            || (operator == "@" && left != "<")
-            || (is_any(operator, &["abs"]) && ends_value)
+        } else if (last == "+" && is_any(second, &OPERAND_STARTS))
+            || (last == "@" && second != "<")
+            || is_argument_of(&["abs"])
         {
             Position::IntegerFunction
-        } else if (is_any(operator, &FLOAT_FUNCTIONS) && ends_value)
-            || next == "^"
-            || operator == "^"
-        {
+        } else if is_argument_of(&FLOAT_FUNCTIONS) || next == "^" || last == "^" {
             Position::NumericFunction
-        } else if is_any(next, &["at"]) {
+        } else if is_any(next, &["at"]) || is_argument_of(&["timezone"]) {
             Position::Zoned
         } else if [last, next]
             .iter()
@@ -146,27 +167,52 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the cast of a parameter that is followed by the tokens `rest`.
-    fn cast(&self, mut rest: Pieces<'a>) -> Option<Cast<'a>> {
-        let next = rest.next()?;
-        let is_cast = (next == ":" && rest.next()? == ":")
-            || (is_any(next, &["as"]) && is_any(self.operator[0], &["cast"]));
-        let name = rest.next().filter(|_| is_cast)?;
-        Some((name, rest.next().is_some_and(|it| is_any(it, &["with"]))))
+    fn cast(&self, rest: &[&'a str]) -> Option<Cast<'a>> {
+        let name = match rest {
+            [":", ":", name @ ..] => name,
+            [next, name @ ..] if is_any(next, &["as"]) && self.starts_argument_of(&["cast"]) => {
+                name
+            }
+            _ => return None,
+        };
+        let has_zone = name.get(1).is_some_and(|it| is_any(it, &["with"]));
+        Some((*name.first()?, has_zone))
     }
+}
+
+/// Returns the tokens of `sql`, without the parentheses that only enclose a parameter.
+fn tokens(sql: &str) -> Vec<&str> {
+    let groups = |before: &str| {
+        let is_name = before.starts_with(|it: char| it.is_alphabetic() || matches!(it, '_' | '\''));
+        !is_name || is_any(before, &BEFORE_EXPRESSION)
+    };
+    let mut tokens: Vec<&str> = Vec::new();
+    for token in Pieces::new(sql) {
+        match *tokens.as_slice() {
+            [.., before, "(", inner]
+                if token == ")" && inner.starts_with('$') && groups(before) =>
+            {
+                tokens.swap_remove(tokens.len() - 2);
+            }
+            _ => tokens.push(token),
+        }
+    }
+    tokens
 }
 
 /// Returns how `sql` uses each of its `count` parameters, and whether it contains a division.
 pub(super) fn scan(sql: &str, count: usize) -> (Vec<Placeholder<'_>>, bool) {
     let (mut found, mut divides) = (vec![Placeholder::default(); count], false);
-    let (mut tokens, mut context) = (Pieces::new(sql), Context::default());
-    while let Some(token) = tokens.next() {
+    let (tokens, mut context) = (tokens(sql), Context::default());
+    for (at, &token) in tokens.iter().enumerate() {
+        let rest = &tokens[at + 1..];
         let number = token.strip_prefix('$').and_then(|it| it.parse().ok());
         let index = number.and_then(|it: usize| it.checked_sub(1));
         if let Some(it) = index.and_then(|index| found.get_mut(index)) {
-            let cast = context.cast(tokens.clone());
+            let cast = context.cast(rest);
             let is_same = |a: &Cast<'_>| cast.is_some_and(|b| is_any(a.0, &[b.0]) && a.1 == b.1);
             if it.uses == 0 {
-                it.position = context.position(tokens.clone().next().unwrap_or_default());
+                it.position = context.position(rest.first().copied().unwrap_or_default());
                 it.cast = cast;
             }
             it.has_cast |= cast.is_some();
@@ -201,6 +247,11 @@ mod tests {
             ("SELECT CASE WHEN a THEN +$1 END", IntegerFunction),
             ("SELECT round($1 /* fee */)", NumericFunction),
             ("SELECT $1 ^ 2", NumericFunction),
+            ("SELECT power(2, ($1))", NumericFunction),
+            ("SELECT power(f($1), 2)", Other),
+            ("SELECT a * (($1))", Arithmetic),
+            ("SELECT ($1) AT TIME ZONE 'UTC'", Zoned),
+            ("SELECT timezone(f('UTC'), $1)", Zoned),
             ("SELECT $1 AT TIME ZONE 'UTC'", Zoned),
         ] {
             assert_eq!(scan(sql, 2).0[0].position, position, "{sql}");
@@ -211,6 +262,8 @@ mod tests {
     fn a_cast_counts_only_if_every_use_has_it() {
         for (sql, is_cast) in [
             ("SELECT $1::date, CAST($1 AS DATE)", true),
+            ("SELECT ($1)::date, CAST(($1) AS date)", true),
+            ("SELECT f($1)::date", false),
             ("SELECT $1::date, $1", false),
             ("SELECT $1, $1::date", false),
             ("SELECT $1::timestamp, $1::timestamp with time zone", false),
