@@ -168,6 +168,17 @@ async fn a_form_that_has_sent_its_copy_says_that_it_sends_no_other() {
 }
 
 #[tokio::test]
+async fn the_console_warns_of_a_dead_letters_second_copy() {
+    let server = started().await;
+    let id = dead(&server, "q", "broken").await;
+    let path = format!("/queues/oncue.dead-letter/messages/{id}/resend");
+    let first = console::act(&server, &path, "to=r&key=first").await;
+    first.has_not("may now be handled twice");
+    let second = console::act(&server, &path, "to=r&key=second").await;
+    second.has("may now be handled twice");
+}
+
+#[tokio::test]
 async fn the_audit_log_says_where_a_copy_went() {
     let (guarded, admin) = Guarded::start().await;
     let id_of = |answer: Value| answer["id"].as_str().expect("an id").to_owned();
