@@ -7,22 +7,35 @@ use std::sync::Arc;
 use oncue_core::names::ManagerName;
 
 use super::handle::Homes;
+use crate::queues::ManagerState;
 use crate::queues::channel::Channel;
+use crate::tasks::channel::Sender;
 
 /// Reports forwarded requests to their channel. Does nothing if the channel is not defined.
 #[derive(Clone)]
-pub struct ForwardReporter(Option<Arc<Channel>>);
+pub struct ForwardReporter {
+    shared: Arc<ManagerState>,
+    channel: Option<Arc<Channel>>,
+}
 
 impl ForwardReporter {
     /// Reports that a request is about to be sent.
     pub fn sending(&self) {
-        self.0.iter().for_each(|it| it.note_forwarding());
+        self.channel.iter().for_each(|it| it.note_forwarding());
+    }
+
+    /// Reports that the other manager has executed a request. Await this before responding to the
+    /// client, so that the channel can detect a restore that undoes the request.
+    pub async fn succeeded(&self) {
+        if let Some(channel) = &self.channel {
+            Sender::new(&self.shared, channel).record_receiver().await;
+        }
     }
 
     /// Reports that the other manager could not be reached. The channel then tries to reach it,
     /// and raises `channel-retrying` if that keeps failing.
     pub fn failed(&self) {
-        if let Some(channel) = &self.0 {
+        if let Some(channel) = &self.channel {
             let mut status = channel.status.lock();
             (status.is_in_step, status.wants_check) = (false, true);
         }
@@ -39,6 +52,9 @@ impl Homes<'_> {
     /// Returns the reporter for requests that are forwarded to `manager`.
     #[must_use]
     pub fn reporter_for(self, manager: &ManagerName) -> ForwardReporter {
-        ForwardReporter(self.shared.channels.get(manager))
+        ForwardReporter {
+            shared: Arc::clone(self.shared),
+            channel: self.shared.channels.get(manager),
+        }
     }
 }

@@ -227,6 +227,7 @@ impl Channel {
                 .is_some_and(|known| known.sender != first_id.origin),
             ..Status::default()
         };
+        status.forwarding.has_stored_origins = progress.origins.is_some();
         status.set_progress(progress, &held);
         Ok(Self {
             name,
@@ -274,9 +275,18 @@ impl Channel {
     }
 
     /// Records that the channel carries something other than batches. It then soon compares its two
-    /// ends and saves the result, so that it detects a restore of the receiver.
+    /// ends, so that it detects a restore of the receiver.
     pub(crate) fn note_forwarding(&self) {
         self.status.lock().forwarding.note_use();
+    }
+
+    /// Makes the channel compare its two ends if it has forwarded since the last comparison, and the
+    /// next one is due.
+    pub(crate) fn follow_forwarding(&self, now: Timestamp) {
+        let mut status = self.status.lock();
+        if status.forwarding.take_due_comparison(now) {
+            (status.is_in_step, status.wants_check) = (false, true);
+        }
     }
 
     pub(crate) fn attributes(&self) -> ChannelAttributes {

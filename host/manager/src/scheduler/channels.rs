@@ -19,7 +19,6 @@ use oncue_store::{Recovered, StopReason};
 use super::alarms::Subject;
 use super::catalog::Catalog;
 use super::context::Context;
-use super::forwarding::follow_forwarding;
 use super::notes::Notes;
 use super::rows::{host_rows, read};
 use crate::contract::channel::{ChannelAction, ChannelTask};
@@ -209,7 +208,7 @@ impl ChannelTable {
     pub(super) fn sweep(&self, cx: &mut Context) {
         for (queue, channel) in &self.by_queue {
             let now = cx.shared.now();
-            follow_forwarding(&cx.shared, channel, now);
+            channel.follow_forwarding(now);
             if channel.facts().is_owed {
                 cx.ready.push(queue);
             }

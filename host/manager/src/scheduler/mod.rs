@@ -26,7 +26,6 @@ pub(crate) mod expired_state;
 mod expiry_log;
 mod expiry_scans;
 mod failure_views;
-mod forwarding;
 pub(crate) mod homes;
 pub(crate) mod host_alarms;
 pub mod inheritance;

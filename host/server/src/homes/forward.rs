@@ -212,6 +212,9 @@ impl<'a> Forward<'a> {
                     timeout = format_millis(channel.timeout)
                 )))
             })?;
+        if !self.parts.method.is_safe() {
+            self.to.reporter.succeeded().await;
+        }
         // The home can also stop responding after it has sent the headers.
         Ok(response.map(|body| Watched::finite(body, stall, || ())))
     }

@@ -12,8 +12,10 @@ pub(crate) struct Forwarding {
     /// Whether the channel has forwarded since the last comparison became due.
     needs_comparison: bool,
     next_comparison: Timestamp,
-    /// Whether the two ends are being compared although the channel may not send.
-    pub(crate) is_probing: bool,
+    /// Whether the store has the ids of both ends, without which no restore can be detected.
+    pub(crate) has_stored_origins: bool,
+    /// The earliest time at which to ask again for the id of a receiver that has refused.
+    next_first_contact: Timestamp,
 }
 
 impl Forwarding {
@@ -24,6 +26,15 @@ impl Forwarding {
     /// Returns whether the channel has forwarded anything since it was opened.
     pub(crate) fn has_forwarded(&self) -> bool {
         self.has_forwarded
+    }
+
+    /// Returns whether the receiver should be asked for its store's id now.
+    pub(crate) fn needs_first_contact(&self, now: Timestamp) -> bool {
+        !self.has_stored_origins && now >= self.next_first_contact
+    }
+
+    pub(crate) fn note_refused_contact(&mut self, now: Timestamp) {
+        self.next_first_contact = now.after(INTERVAL);
     }
 
     /// Returns whether a comparison is due. If so, the caller must start it.

@@ -64,6 +64,7 @@ pub(crate) async fn call(
         TransferAnswer::Home(answer) => {
             if is_step {
                 channel.note_forwarding();
+                sender.record_receiver().await;
             }
             Ok(answer)
         }
@@ -73,7 +74,7 @@ pub(crate) async fn call(
 
 /// Spawns `work` on the async runtime that handles connections to other queue managers. The work is
 /// cancelled when this manager stops.
-pub(in crate::scheduler) fn beside_loop(
+pub(super) fn beside_loop(
     shared: &Arc<ManagerState>,
     work: impl Future<Output = ()> + Send + 'static,
 ) {

@@ -276,7 +276,9 @@ impl Sender<'_> {
                 return Err(error.into());
             }
         }
-        self.channel.status.lock().set_progress(progress, held);
+        let mut status = self.channel.status.lock();
+        status.forwarding.has_stored_origins = progress.origins.is_some();
+        status.set_progress(progress, held);
         Ok(())
     }
 }

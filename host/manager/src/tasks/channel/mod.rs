@@ -188,18 +188,35 @@ impl<'a> Sender<'a> {
         Ok(Continue(()))
     }
 
-    /// Makes the channel's first contact without sending a message. After a failure, the next
-    /// forwarded request causes another attempt.
-    pub(crate) async fn probe(&self) {
-        if let Ok(TransferAnswer::Stands(theirs)) = self.exchange(None).await {
-            let mut held = self.channel.held.lock().await;
-            let progress = self.channel.progress();
-            // The channel's task or an operator may have acted in the meantime.
-            if progress.origins.is_none() && !progress.has_fault() {
-                drop(self.compare(&mut held, &theirs).await);
+    /// Stores the id of the receiver's store, unless that has been done. A later comparison then
+    /// detects a restore of the receiver.
+    ///
+    /// This works even if the channel may not send, because a pause or an operator's stop does not
+    /// hold forwarded requests. After a failure, the next call tries again.
+    pub(crate) async fn record_receiver(&self) {
+        let is_needed = || {
+            let status = self.channel.status.lock();
+            status.forwarding.needs_first_contact(self.shared.now()) && !status.progress.has_fault()
+        };
+        if !is_needed() {
+            return;
+        }
+        let answer = self.request_by(self.channel.attributes(), None, None).await;
+        match answer.map_err(|error| error.cause) {
+            Ok(TransferAnswer::Stands(theirs)) => {
+                let mut held = self.channel.held.lock().await;
+                // The channel's task or an operator may have acted in the meantime.
+                if is_needed() {
+                    drop(self.compare(&mut held, &theirs).await);
+                }
+            }
+            Err(LinkError::NotSent(_)) => {}
+            // Without the pause, each forwarded request would repeat the refusal or the timeout.
+            Ok(_) | Err(_) => {
+                let mut status = self.channel.status.lock();
+                status.forwarding.note_refused_contact(self.shared.now());
             }
         }
-        self.channel.status.lock().forwarding.is_probing = false;
     }
 
     /// Returns whether `error` only shows that a channel with nothing to send has a token for
@@ -375,9 +392,11 @@ impl<'a> Sender<'a> {
                     receiver: theirs.origin,
                 });
                 // The first batch saves the ids, but a channel that forwards may never send one.
-                if progress.confirmed.number == 0
-                    && channel.status.lock().forwarding.has_forwarded()
-                {
+                let is_unrecorded = {
+                    let forwarding = &channel.status.lock().forwarding;
+                    forwarding.has_forwarded() && !forwarding.has_stored_origins
+                };
+                if is_unrecorded {
                     self.save(progress, Unit::default(), held).await?;
                 } else {
                     channel.status.lock().set_progress(progress, held);

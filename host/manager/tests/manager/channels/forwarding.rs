@@ -1,7 +1,7 @@
 //! A channel that only carries forwarded requests still detects outages and restores.
 
 use super::mismatches::{assert_stopped, restored};
-use super::{berlin, pair};
+use super::{Site, berlin, pair};
 
 #[test]
 fn a_forwarded_request_lets_the_channel_detect_a_later_restore() {
@@ -17,15 +17,22 @@ fn a_forwarded_request_lets_the_channel_detect_a_later_restore() {
 }
 
 #[test]
-fn a_paused_channel_detects_a_restore_that_followed_a_forwarded_request() {
+fn a_paused_channel_records_its_receiver_before_a_forwarded_request_is_acknowledged() {
     let (mut paris, mut home) = pair();
     paris.rig.define("to.berlin", &[("trigger", "none")]);
-    paris.rig.handle.homes().reporter_for(&berlin()).sending();
-    paris.rig.advance(1_000);
+    let forward = |site: &Site| {
+        let reporter = site.rig.handle.homes().reporter_for(&berlin());
+        reporter.sending();
+        let response = async move { reporter.succeeded().await };
+        site.wire.tasks.lock().push(Box::pin(response));
+    };
+    forward(&paris);
     paris.send_to(&mut home);
-    let mut home = restored(&home);
+    forward(&paris);
+    assert!(paris.request().is_none());
+
+    let (mut paris, mut home) = (paris.restart(), restored(&home));
     paris.rig.define("to.berlin", &[("trigger", "first")]);
-    let mut paris = paris.restart();
     paris.order("one", &mut home);
     assert_stopped(&mut paris, "receiver-restored", "store was restored");
 }
