@@ -23,10 +23,10 @@ use crate::contract::original_put::{FIRST_ID, FirstId, IMPORTED_FROM};
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::put::{IMPORT_KEY_PREFIX, MAX_DELAY};
 use crate::contract::status::VisibleQueues;
-use crate::queues::QueueState;
 use crate::queues::databases::identity::has_record_of;
 use crate::queues::declared::{RedriveRoom, is_retry_queue};
 use crate::queues::redriven::mark_redriven;
+use crate::queues::{QueueState, lost_marks};
 
 /// How long an imported message's idempotency key is kept (one year), in milliseconds.
 const REMEMBERED: Millis = 366 * 24 * 3_600_000;
@@ -102,7 +102,7 @@ impl DeadLetters<'_> {
             _ => label,
         };
         let mut counts = Imported::default();
-        let (mut puts, mut new, mut first_ids) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut puts, mut new, mut histories) = (Vec::new(), Vec::new(), Vec::new());
         let (backout_queues, mut is_unchecked) = (self.backout_queues(), Vec::new());
         let mut earlier = EarlierImports::default();
         for mut letter in letters {
@@ -118,8 +118,9 @@ impl DeadLetters<'_> {
                 self.check_no_second_commit(&state.name, &letter)?;
                 is_unchecked.push(self.may_have_other_id(&places, &letter));
                 earlier.add(letter.key(label) + BY, places);
+                let first_id = FirstId::of(letter.id, &letter.options.properties);
+                histories.push((first_id, self.predates_loss(&letter)?));
                 let mut options = std::mem::take(&mut letter.options);
-                first_ids.push(FirstId::of(letter.id, &options.properties));
                 let properties = &mut options.properties;
                 properties.retain(|(name, _)| name != IMPORTED_FROM && name != FIRST_ID);
                 puts.push(PutRequest {
@@ -134,11 +135,14 @@ impl DeadLetters<'_> {
         earlier.mark(self, browsable, &mut is_unchecked).await?;
         self.check_import_room(&state, &new, label)?;
         let keyed = Vec::from_iter(new.iter().map(ExportedLetter::keyed_queue));
-        let mut new = new.into_iter().zip(first_ids);
-        let restore = |put: &mut Put, _: &mut Unit| {
-            if let Some((letter, first_id)) = new.next() {
+        let mut new = new.into_iter().zip(histories);
+        let restore = |put: &mut Put, unit: &mut Unit| {
+            if let Some((letter, (first_id, predates_loss))) = new.next() {
                 self.restore_letter(put, letter, first_id, label);
-                self.revive_on_own_queue(put);
+                if predates_loss {
+                    lost_marks::flag(&mut put.header);
+                }
+                self.revive_on_own_queue(put, unit);
             }
         };
         let answers = self.handle.put_amended(puts, putter, restore).await?;
@@ -152,9 +156,18 @@ impl DeadLetters<'_> {
         Ok(counts)
     }
 
+    fn predates_loss(self, letter: &ExportedLetter) -> Result<bool, ApiError> {
+        let (store, skew) = (&*self.shared.store, self.shared.time.skew());
+        let put_time = letter.put_time.map(|it| skew.to_steady(it));
+        let (put_time, properties) = (put_time.unwrap_or_default(), &letter.options.properties);
+        Ok(lost_marks::export_predates_loss(
+            store, letter.id, put_time, properties,
+        )?)
+    }
+
     /// Undoes the last failure of a message that is imported to the queue on which it failed, as a
     /// redrive would. Discarding that queue's dead letters would otherwise delete it.
-    fn revive_on_own_queue(self, put: &mut Put) {
+    fn revive_on_own_queue(self, put: &mut Put, unit: &mut Unit) {
         let is_own =
             |record: &mut Box<DeadLetter>| self.shared.localized(&record.queue) == put.queue;
         if !put.queue.is_dead_letter()
@@ -162,6 +175,12 @@ impl DeadLetters<'_> {
         {
             put.dead_letter = record.first;
             mark_redriven(&mut put.header);
+            let record = lost_marks::note_redrive(self.shared, [&put.header]);
+            if let Some(write) = record {
+                // One write stands for all the messages of the unit.
+                unit.writes.retain(|it| it.key != write.key);
+                unit.writes.push(write);
+            }
         }
     }
 

@@ -6,7 +6,7 @@
 //! property instead. A message that descends from an older one, such as a handler's output, cannot
 //! be identified. Each queue's first request after a loss therefore stands for all such messages.
 
-use oncue_core::message::Header;
+use oncue_core::message::{Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{StateWrite, Unit};
@@ -102,7 +102,7 @@ fn is_flagged(properties: &[(String, String)]) -> bool {
 /// `sent`. Building a put drops that property, because clients may not set it.
 pub(crate) fn accept_flag(sent: &[(String, String)], header: &mut Header) {
     if is_flagged(sent) {
-        add_flag(&mut header.properties, RESTORED);
+        flag(header);
     }
 }
 
@@ -120,8 +120,28 @@ pub(crate) fn predates_origin(origin: u32, header: &Header) -> bool {
 /// message gets a new id.
 pub(crate) fn carry_over(store: &dyn Store, header: &mut Header) {
     if !is_flagged(&header.properties) && predates_loss(store, header) {
-        add_flag(&mut header.properties, RESTORED);
+        flag(header);
     }
+}
+
+/// Returns whether an exported message with `id` and `properties` predates a loss.
+///
+/// An id with another origin may also come from another queue manager. It therefore counts only if
+/// this store has had a loss since the message's `put_time`.
+pub(crate) fn export_predates_loss(
+    store: &dyn Store,
+    id: MessageId,
+    put_time: Timestamp,
+    properties: &[(String, String)],
+) -> Result<bool, StoreError> {
+    Ok(is_flagged(properties)
+        || (read_time(store, KEY)?.is_some_and(|loss| put_time <= loss)
+            && id.origin != store.next_id().origin))
+}
+
+/// Adds the property [`RESTORED`] to `header`, if there is room.
+pub(crate) fn flag(header: &mut Header) {
+    add_flag(&mut header.properties, RESTORED);
 }
 
 /// The last time that an operator redrove or resent a message that predates a loss. That message's

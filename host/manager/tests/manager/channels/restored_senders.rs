@@ -2,14 +2,18 @@
 //! or reported.
 
 use oncue_core::code::Code;
+use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::outcome::CallEnd;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{
     Disposition, OwnerId, RecordChange, RecordKind, Settle, StateWrite, Unit,
 };
-use oncue_manager::api::Edit;
 use oncue_manager::api::OriginalAction::Keep;
+use oncue_manager::api::{Edit, ExportedLetter};
 use oncue_manager::contract::channel::ResetChoice::{Resend, SetAside};
 use oncue_manager::contract::home::MoveOrder;
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::status::VisibleQueues;
 use oncue_store::Store as _;
 use oncue_store::backup::LOSS_ACCEPTED_ROW;
 use oncue_store::doubt_rows::{CHANNEL_PROGRESS, INCOMING_CHANNELS};
@@ -156,6 +160,42 @@ fn the_alarm_returns_when_a_restored_message_is_resent() {
     again.stop();
     again.reset(Resend);
     assert!(!warns_of_duplicates(&mut again.restart(), 1_000));
+}
+
+#[test]
+fn an_imported_dead_letter_still_counts_as_restored() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    let mut again = restored(&paris);
+    again.send_to(&mut berlin);
+    again.reset(SetAside);
+    again.stop();
+    again.reset(Resend);
+    again.rig.define("in", &[]);
+    let flag = [("oncue-restored".to_owned(), "true".to_owned())];
+    let (old, new) = (paris.store.next_id(), again.store.next_id());
+    for (id, properties, is_raised) in [(new, &[][..], false), (old, &[], true), (new, &flag, true)]
+    {
+        let reason = DeadLetterReason::Rejected;
+        let mut letter = ExportedLetter {
+            id,
+            body: "m".into(),
+            options: PutOptions::default(),
+            put_time: None,
+            expires: None,
+            hop_count: 0,
+            record: *DeadLetter::of_channel(reason, name("in"), String::new(), Timestamp(0)),
+        };
+        letter.options.properties = properties.to_vec();
+        let (handle, dead) = (again.rig.handle.clone(), name(DEAD));
+        let (label, all) = (is_raised.to_string(), VisibleQueues::default());
+        let import = (handle.dead_letters()).import(&dead, vec![letter], &label, None, &all);
+        again.rig.ask(import).unwrap();
+        assert_eq!(again.redrive(), 1);
+        assert_eq!(warns_of_duplicates(&mut again, 1_000), is_raised);
+        again.stop();
+        again.reset(Resend);
+    }
 }
 
 #[test]
