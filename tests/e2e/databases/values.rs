@@ -32,6 +32,8 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
     bytes_take_the_expected_type(&scene);
     only_strings_are_read_as_text(&scene);
     a_value_is_not_read_as_a_narrower_type(&scene);
+    each_use_of_a_timestamp_reads_the_same_value(&scene);
+    a_real_parameter_keeps_its_digits(&scene);
     results_and_errors_are_described(&scene);
 
     // A batch passes its inbox rows as arrays.
@@ -253,6 +255,42 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
         "DROP TABLE days",
     ]));
     assert_eq!(report[1]["rows"], json!([["boolean:true"]]), "{report:?}");
+}
+
+fn each_use_of_a_timestamp_reads_the_same_value(scene: &Scene) {
+    let run = |sql: &str, value: &str| scene.try_step(json!({ "sql": sql, "parameters": [value] }));
+    let (local, zoned) = ("timestamp '2026-01-01'", "timestamptz '2026-01-01 00:00Z'");
+    let ahead = "2026-02-01T00:00:00+01:00";
+    for (first, second, is_refused) in [
+        (local, zoned, true),
+        (zoned, local, true),
+        (zoned, "date '2026-01-01'", true),
+        (zoned, zoned, false),
+    ] {
+        for value in [format!("text:{ahead}"), format!("timestamptz:{ahead}")] {
+            let sql = format!("SELECT {first} < $1 AND {second} < $1 AND $1 IS NOT NULL");
+            let report = run(&sql, &value);
+            assert_eq!(report["error"] == "42804", is_refused, "{sql}: {report}");
+            let report = run(&sql.replace("$1", "$1::timestamptz"), &value);
+            assert_eq!(report["rows"], json!([["boolean:true"]]), "{sql}");
+        }
+    }
+    let untyped = format!("SELECT {zoned} < $1, to_jsonb($1)");
+    let step = json!({ "sql": untyped, "parameters": [format!("text:{ahead}")] });
+    let report = scene.run(json!(["@begin", step, "SELECT 1", "@rollback", "SELECT 1"]));
+    assert_eq!(errors(&report), ["ok", "42804", "25P02", "ok", "ok"]);
+}
+
+fn a_real_parameter_keeps_its_digits(scene: &Scene) {
+    let sql = "SELECT coalesce($1, 0.5::real) > 0";
+    for (value, is_refused) in [
+        ("text:1234567.89", true),
+        ("float:1234567.89", true),
+        ("float:0.33333334", false),
+    ] {
+        let report = scene.try_step(json!({ "sql": sql, "parameters": [value] }));
+        assert_eq!(report["error"] == "42804", is_refused, "{report}");
+    }
 }
 
 fn results_and_errors_are_described(scene: &Scene) {

@@ -78,7 +78,8 @@ impl<'a> Iterator for Tokens<'a> {
 }
 
 /// The tokens of a statement as text. A parameter such as `$12` is one token, and every other
-/// digit or operator character is a token of its own. Quoted text is reduced to a quote.
+/// digit or operator character is a token of its own. Quoted text is reduced to a quote,
+/// unless it names a function.
 pub(crate) struct Pieces<'a>(Tokens<'a>);
 
 impl<'a> Pieces<'a> {
@@ -94,6 +95,9 @@ impl<'a> Iterator for Pieces<'a> {
         let text = self.0.rest;
         match self.0.next()? {
             Token::Word(word) => return Some(word),
+            Token::Quoted(name) if self.0.rest.starts_with('(') && is_word(name) => {
+                return Some(name);
+            }
             Token::Quoted(_) | Token::Literal(_) => return Some("'"),
             Token::Semicolon | Token::Delimiter(_) | Token::Other => {}
         }
@@ -109,6 +113,10 @@ impl<'a> Iterator for Pieces<'a> {
         self.0.rest = rest;
         Some(piece)
     }
+}
+
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(starts_word)
 }
 
 fn starts_word(byte: u8) -> bool {

@@ -4,6 +4,7 @@ mod bytes;
 mod inference;
 mod locks;
 mod placeholder;
+mod reuse;
 mod session;
 
 use std::time::Duration;
@@ -193,8 +194,12 @@ impl OpenTransaction {
         }
         let host_bytes = if is_checked { FLOAT_DIGITS_BYTES } else { 0 };
         let mut reply = self.exchange(earlier, host_bytes).await?;
-        if let Some(error) = inference::find_mismatch(statement, parameters, &reply.parameter_types)
-        {
+        let types = &reply.parameter_types;
+        let mismatch = match inference::find_mismatch(statement, parameters, types) {
+            None => self.find_mixed_uses(statement, parameters, types).await?,
+            found => found,
+        };
+        if let Some(error) = mismatch {
             self.abort_on_server().await?;
             self.aborted_by = Some(error.to_string());
             return Err(error.into());

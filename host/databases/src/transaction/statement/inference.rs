@@ -14,7 +14,7 @@ use super::placeholder::{Placeholder, Position, scan};
 use super::server_error;
 
 /// The ids of `name`, `text`, `char` and `varchar` in `pg_type`.
-const TEXT_TYPES: [u32; 4] = [19, 25, 1042, 1043];
+pub(super) const TEXT_TYPES: [u32; 4] = [19, 25, 1042, 1043];
 /// The ids of the arrays of [`TEXT_TYPES`].
 const TEXT_ARRAY_TYPES: [u32; 4] = [1003, 1009, 1014, 1015];
 
@@ -34,7 +34,34 @@ const NARROW_TYPES: [(&str, [u32; 2]); 10] = [
 ];
 
 /// The SQLSTATE `datatype_mismatch`.
-const DATATYPE_MISMATCH: &str = "42804";
+pub(super) const DATATYPE_MISMATCH: &str = "42804";
+
+pub(super) fn scalars(value: &Value) -> &[Scalar] {
+    match value {
+        Value::Single(scalar) => std::slice::from_ref(scalar),
+        Value::Array(items) => items,
+    }
+}
+
+/// Returns whether `scalar` is a timestamp with a UTC offset, or the text of one.
+pub(super) fn has_offset(scalar: &Scalar) -> bool {
+    let has_zone = |time: &str| time.contains(['+', '-']) || time.contains(char::is_alphabetic);
+    match scalar {
+        Scalar::Timestamptz(_) => true,
+        Scalar::Text(text) => {
+            let text = first_element(text);
+            is_timestamp(text) && text.get(11..).is_some_and(has_zone)
+        }
+        _ => false,
+    }
+}
+
+/// Returns the first element of an array's text form, or else all of `text`. The JavaScript kit
+/// sends an array as a string.
+fn first_element(text: &str) -> &str {
+    let elements = text.strip_prefix("{\"");
+    elements.and_then(|it| it.split('"').next()).unwrap_or(text)
+}
 
 /// Returns whether PostgreSQL could misread any of the values.
 pub(super) fn needs_check(values: &[Value]) -> bool {
@@ -57,7 +84,10 @@ pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Op
         };
         let number = at + 1;
         if let Some((misread, read_as)) = narrowed(value, type_oid, usage) {
-            let advice = advice(value, misread, number, usage().0.is_reused());
+            let advice = match read_as {
+                "interval" => format!("give it a unit, as in ${number} * interval '1 second'"),
+                _ => advice(value, misread, number, usage().0.is_reused()),
+            };
             let message = format!(
                 "PostgreSQL reads parameter ${number} as {read_as} in this statement, which can \
                  change the result; {advice}"
@@ -88,15 +118,11 @@ fn narrowed<'a, 'b>(
     let &(read_as, _) = NARROW_TYPES
         .iter()
         .find(|(_, ids)| ids.contains(&inferred))?;
-    let scalars = match value {
-        Value::Single(scalar) => std::slice::from_ref(scalar),
-        Value::Array(items) => &items[..],
-    };
     // A column would convert the value in the same way, but would refuse a number as an interval.
     let is_converted = |it: Placeholder<'_>| {
         it.position == Position::Assigned && !it.is_reused() && read_as != "interval"
     };
-    let misread = scalars.iter().find(|scalar| {
+    let misread = scalars(value).iter().find(|scalar| {
         let is_lossy = is_misread(scalar, read_as) && !is_converted(usage().0);
         (is_lossy || changes_other_operands(scalar, read_as, &usage)) && !usage().0.is_cast()
     })?;
@@ -121,14 +147,8 @@ fn changes_other_operands<'a>(
             true
         }
         (Scalar::Text(text), "date") => is_timestamp(text) && !is_midnight(text) && is_reused(),
-        // Without a cast, all uses are probably columns of this type.
-        (Scalar::Text(text), "timestamp") => {
-            let has_offset = || {
-                text.get(10..)
-                    .is_some_and(|it| it.contains(['+', '-', 'Z']))
-            };
-            is_timestamp(text) && has_offset() && is_reused() && usage().0.has_cast
-        }
+        // The uses without a cast are compared in `reuse`.
+        (Scalar::Text(_), "timestamp") => has_offset(scalar) && is_reused() && usage().0.has_cast,
         (Scalar::Integer(_), "real" | "float8") => {
             is_reused() || position() == Position::IntegerFunction
         }
@@ -150,11 +170,12 @@ fn changes_other_operands<'a>(
 /// Returns the fix for the parameter `number`, whose `value` has the scalar `misread`.
 fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> String {
     let suffix = match value {
+        Value::Single(Scalar::Text(text)) if text.starts_with('{') => "[]",
         Value::Single(_) => "",
         Value::Array(_) => "[]",
     };
     let cast = match misread {
-        Scalar::Text(text) if is_timestamp(text) => "timestamptz",
+        Scalar::Text(text) if is_timestamp(first_element(text)) => "timestamptz",
         other => sql_type(other).unwrap_or("numeric"),
     };
     let cast = format!("${number}::{cast}{suffix}");
@@ -173,7 +194,8 @@ fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> St
 /// Returns whether `scalar` is a string that holds a number or a timestamp. Most kits send decimals
 /// and timestamps as strings.
 fn is_typed_text(scalar: &Scalar) -> bool {
-    matches!(scalar, Scalar::Text(text) if text.trim().parse::<f64>().is_ok() || is_timestamp(text))
+    let is_typed = |text: &str| text.trim().parse::<f64>().is_ok() || is_timestamp(text);
+    matches!(scalar, Scalar::Text(text) if is_typed(first_element(text)))
 }
 
 /// Returns whether `text` starts with a date in ISO format, followed by a time.
@@ -192,6 +214,8 @@ fn is_misread(scalar: &Scalar, read_as: &str) -> bool {
         // Smaller integers are exact as floats, and `$1 * interval '1 day'` needs them.
         (Scalar::Integer(value), "real") => value.unsigned_abs() > 1 << f32::MANTISSA_DIGITS,
         (Scalar::Integer(value), "float8") => value.unsigned_abs() > 1 << f64::MANTISSA_DIGITS,
+        (Scalar::Float(value), "real") => !fits_real(*value),
+        (Scalar::Text(text), "real") => text.trim().parse().is_ok_and(|it| !fits_real(it)),
         (Scalar::Numeric(_), _) => {
             !matches!(read_as, "numeric" | "date" | "timestamp" | "timestamptz")
         }
@@ -199,6 +223,12 @@ fn is_misread(scalar: &Scalar, read_as: &str) -> bool {
         (Scalar::Timestamp(text) | Scalar::Timestamptz(text), "date") => !is_midnight(text),
         _ => false,
     }
+}
+
+/// Returns whether `value` is a `real`, or the shortest decimal form of one.
+fn fits_real(value: f64) -> bool {
+    let single = value as f32;
+    value.is_nan() || f64::from(single) == value || single.to_string().parse() == Ok(value)
 }
 
 /// Returns whether the text of a timestamp has no time of day other than 00:00:00.

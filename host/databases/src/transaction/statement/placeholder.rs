@@ -200,34 +200,91 @@ fn tokens(sql: &str) -> Vec<&str> {
     tokens
 }
 
-/// Returns how `sql` uses each of its `count` parameters, and whether it contains a division.
-pub(super) fn scan(sql: &str, count: usize) -> (Vec<Placeholder<'_>>, bool) {
-    let (mut found, mut divides) = (vec![Placeholder::default(); count], false);
-    let (tokens, mut context) = (tokens(sql), Context::default());
+/// One occurrence of a parameter.
+struct Use<'a> {
+    index: usize,
+    /// The placeholder, as a slice of the statement.
+    text: &'a str,
+    position: Position,
+    cast: Option<Cast<'a>>,
+    /// Whether `IS NULL` or `IS NOT NULL` follows, which gives the parameter no type.
+    is_null_test: bool,
+}
+
+/// Returns the uses of the first `count` parameters among `tokens`.
+fn uses<'a>(tokens: &[&'a str], count: usize) -> Vec<Use<'a>> {
+    let (mut found, mut context) = (Vec::new(), Context::default());
     for (at, &token) in tokens.iter().enumerate() {
-        let rest = &tokens[at + 1..];
         let number = token.strip_prefix('$').and_then(|it| it.parse().ok());
         let index = number.and_then(|it: usize| it.checked_sub(1));
-        if let Some(it) = index.and_then(|index| found.get_mut(index)) {
-            let cast = context.cast(rest);
-            let is_same = |a: &Cast<'_>| cast.is_some_and(|b| is_any(a.0, &[b.0]) && a.1 == b.1);
-            if it.uses == 0 {
-                it.position = context.position(rest.first().copied().unwrap_or_default());
-                it.cast = cast;
-            }
-            it.has_cast |= cast.is_some();
-            (it.cast, it.uses) = (it.cast.filter(is_same), it.uses + 1);
+        if let Some(index) = index.filter(|it| *it < count) {
+            let rest = &tokens[at + 1..];
+            let next = rest.first().copied().unwrap_or_default();
+            let has_null = rest.iter().take(3).any(|it| is_any(it, &["null"]));
+            found.push(Use {
+                index,
+                text: token,
+                position: context.position(next),
+                cast: context.cast(rest),
+                is_null_test: is_any(next, &["is"]) && has_null,
+            });
         }
-        divides |= token == "/";
         context.advance(token);
     }
-    (found, divides)
+    found
+}
+
+/// Returns how `sql` uses each of its `count` parameters, and whether it contains a division.
+pub(super) fn scan(sql: &str, count: usize) -> (Vec<Placeholder<'_>>, bool) {
+    let (mut found, tokens) = (vec![Placeholder::default(); count], tokens(sql));
+    for Use {
+        index,
+        position,
+        cast,
+        ..
+    } in uses(&tokens, count)
+    {
+        let it = &mut found[index];
+        let is_same = |a: &Cast<'_>| cast.is_some_and(|b| is_any(a.0, &[b.0]) && a.1 == b.1);
+        if it.uses == 0 {
+            (it.position, it.cast) = (position, cast);
+        }
+        it.has_cast |= cast.is_some();
+        (it.cast, it.uses) = (it.cast.filter(is_same), it.uses + 1);
+    }
+    (found, tokens.contains(&"/"))
+}
+
+/// Rewrites `sql` so that the uses without a cast of each `chosen` parameter share no placeholder
+/// with any other use. The added placeholders follow the existing ones.
+///
+/// Also returns the index of the original parameter for each added placeholder.
+pub(super) fn separate(sql: &str, chosen: &[bool]) -> (String, Vec<usize>) {
+    let (uses, mut is_taken) = (uses(&tokens(sql), chosen.len()), vec![false; chosen.len()]);
+    for it in &uses {
+        is_taken[it.index] |= it.cast.is_some();
+    }
+    let (mut text, mut copied, mut added) = (String::new(), 0, Vec::new());
+    for it in (uses.iter()).filter(|it| chosen[it.index] && it.cast.is_none()) {
+        let replacement = if it.is_null_test {
+            "NULL".to_owned()
+        } else if std::mem::replace(&mut is_taken[it.index], true) {
+            added.push(it.index);
+            format!("${}", chosen.len() + added.len())
+        } else {
+            continue;
+        };
+        let start = it.text.as_ptr().addr() - sql.as_ptr().addr();
+        text.extend([&sql[copied..start], " ", &replacement, " "]);
+        copied = start + it.text.len();
+    }
+    (text + &sql[copied..], added)
 }
 
 #[cfg(test)]
 mod tests {
     use super::Position::{Arithmetic, Assigned, IntegerFunction, NumericFunction, Other, Zoned};
-    use super::scan;
+    use super::{scan, separate};
 
     #[test]
     fn the_first_use_determines_the_position() {
@@ -249,12 +306,25 @@ mod tests {
             ("SELECT $1 ^ 2", NumericFunction),
             ("SELECT power(2, ($1))", NumericFunction),
             ("SELECT power(f($1), 2)", Other),
+            ("SELECT pg_catalog.\"abs\"($1)", IntegerFunction),
             ("SELECT a * (($1))", Arithmetic),
             ("SELECT ($1) AT TIME ZONE 'UTC'", Zoned),
             ("SELECT timezone(f('UTC'), $1)", Zoned),
             ("SELECT $1 AT TIME ZONE 'UTC'", Zoned),
         ] {
             assert_eq!(scan(sql, 2).0[0].position, position, "{sql}");
+        }
+    }
+
+    #[test]
+    fn each_use_without_a_cast_gets_its_own_placeholder() {
+        for (sql, expected, added) in [
+            ("f($1,$2,$2,'$1',$1)", "f($1,$2,$2,'$1', $3 )", &[0][..]),
+            ("f($1,($1)::date)", "f( $3 ,($1)::date)", &[0]),
+            ("f($1,$1 IS NULL)", "f($1, NULL  IS NULL)", &[]),
+        ] {
+            let separated = separate(sql, &[true, false]);
+            assert_eq!(separated, (expected.to_owned(), added.to_vec()));
         }
     }
 

@@ -1,0 +1,69 @@
+//! Refuses a timestamp with a UTC offset whose uses in a statement expect different types.
+//!
+//! PostgreSQL gives a parameter the type of the first use that it analyses, and converts that value
+//! for the other uses. A `timestamp` or a `date` has lost the offset by then, and a `timestamptz`
+//! has lost the local date and time. The text of the statement does not show which types its uses
+//! expect, so the server describes a copy in which each use has a parameter of its own.
+
+use oncue_core::sql::{SqlError, Value};
+
+use super::inference::{DATATYPE_MISMATCH, TEXT_TYPES, has_offset, scalars};
+use super::placeholder::separate;
+use super::{Failure, OpenTransaction, server_error};
+
+/// The class of SQLSTATE that includes the failures to infer a type.
+const ANALYSIS_ERRORS: &str = "42";
+
+impl OpenTransaction {
+    /// Returns an error if `statement`, which has just run with the parameter types `inferred`,
+    /// reuses a timestamp as several types. The caller must then abort the transaction.
+    pub(super) async fn find_mixed_uses(
+        &mut self,
+        statement: &str,
+        values: &[Value],
+        inferred: &[u32],
+    ) -> Result<Option<SqlError>, Failure> {
+        let is_zoned = |(value, type_oid): (&Value, &u32)| {
+            !TEXT_TYPES.contains(type_oid) && scalars(value).iter().any(has_offset)
+        };
+        let chosen = Vec::from_iter(values.iter().zip(inferred).map(is_zoned));
+        if !chosen.contains(&true) {
+            return Ok(None);
+        }
+        let (separated, added) = separate(statement, &chosen);
+        if added.is_empty() {
+            return Ok(None);
+        }
+        self.for_call()?.describe(&separated)?;
+        let types = match self.exchange(0, 0).await {
+            Ok(reply) => reply.parameter_types,
+            // Some use has no type of its own, so the types may differ.
+            Err(Failure::Handler(SqlError::Server(error)))
+                if error.sqlstate.starts_with(ANALYSIS_ERRORS) =>
+            {
+                Vec::new()
+            }
+            Err(other) => return Err(other),
+        };
+        let differs = |at: usize, original: usize| {
+            (types.get(at)).is_none_or(|it| *it != inferred[original] && !TEXT_TYPES.contains(it))
+        };
+        let mut pairs = added.into_iter().zip(chosen.len()..);
+        let mixed =
+            pairs.find(|&(original, at)| differs(at, original) || differs(original, original));
+        Ok(mixed.map(|(original, _)| mixed_uses(&values[original], original + 1)))
+    }
+}
+
+fn mixed_uses(value: &Value, number: usize) -> SqlError {
+    let suffix = match value {
+        Value::Single(_) => "",
+        Value::Array(_) => "[]",
+    };
+    let message = format!(
+        "parameter ${number} is a timestamp with a UTC offset, and its uses do not all expect the \
+         same type, which can change the date or the time; pass a separate parameter for each use, \
+         or write ${number}::timestamptz{suffix} at every use"
+    );
+    server_error(DATATYPE_MISMATCH, message)
+}
