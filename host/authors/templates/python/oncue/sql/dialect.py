@@ -30,7 +30,7 @@ LIMITED_TYPE = re.compile(
 # Without a length, these keywords would mean BIT(1) and CHAR(1).
 UNLIMITED_NAMES = {"BIT": '"bit"', "CHAR": "BPCHAR", "NCHAR": "BPCHAR"}
 # The casts that change only some values. A mark tells them from casts that the handler wrote.
-NARROWING_CASTS = ("::BIGINT", "::DATE", "::DATE[]", "::INTEGER", "::SMALLINT")
+NARROWING_CASTS = ("::BIGINT", "::DATE", "::INTEGER", "::SMALLINT")
 MARK = "/*implied*/"
 MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?{re.escape(MARK)}(::[A-Z]+(?:\[\])?)")
 
@@ -42,10 +42,11 @@ def _without_limit(found: re.Match[str]) -> str:
 
 def _would_change(value: object, cast: str) -> bool:
     """Returns whether one of the narrowing casts would drop a fraction or a time of day."""
+    if cast.endswith("[]"):
+        items = value if isinstance(value, (list, tuple)) else ()
+        return any(_would_change(it, cast.removesuffix("[]")) for it in items)
     if cast == "::DATE":
         return isinstance(value, datetime)
-    if cast == "::DATE[]":
-        return isinstance(value, (list, tuple)) and any(isinstance(it, datetime) for it in value)
     if isinstance(value, Decimal):
         return value != value.to_integral_value()
     return isinstance(value, float) and not value.is_integer()
@@ -88,7 +89,7 @@ class _Compiler(base.PGCompiler):
         """Casts a parameter without changing its value. SQLAlchemy gives a parameter the type of
         the column next to it, which would round the rate in `price * rate` to the price's scale."""
         cast: str = super().render_bind_cast(type_, dbapi_type, "")
-        if cast in NARROWING_CASTS:
+        if cast.removesuffix("[]") in NARROWING_CASTS:
             return sqltext + MARK + cast
         return sqltext + LIMITED_TYPE.sub(_without_limit, cast)
 
