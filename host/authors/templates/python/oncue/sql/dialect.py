@@ -177,6 +177,12 @@ class Dialect(base.PGDialect):
         if value:
             raise _unsupported_mode("postgresql_deferrable", "remove the option")
 
+    def do_rollback_to_savepoint(self, connection: Any, name: str) -> None:
+        """Also releases the savepoint, which SQLAlchemy never uses again, because the host limits
+        the number of open savepoints."""
+        super().do_rollback_to_savepoint(connection, name)
+        self.do_release_savepoint(connection, name)
+
     def do_ping(self, dbapi_connection: Any) -> bool:
         """Sends nothing, because the host checks its own connections."""
         return True
