@@ -102,7 +102,8 @@ fn edited(mut original: Header, options: PutOptions, unset: &[String]) -> PutOpt
             && !unset.contains(name)
             && options.properties.iter().all(|(given, _)| given != name)
     });
-    properties.extend(options.properties);
+    let given = options.properties.into_iter();
+    properties.extend(given.filter(|(name, _)| name != RESENT_FROM));
     properties.push((RESENT_FROM.to_owned(), original.id.to_string()));
     PutOptions {
         correlation_id: options.correlation_id.or(original.correlation_id),
