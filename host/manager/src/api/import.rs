@@ -68,6 +68,19 @@ impl ExportedLetter {
         format!("{IMPORT_KEY_PREFIX}{}:{}:{label}", self.id, digest.concat())
     }
 
+    /// Moves the letter's options into a put to `queue`, without the properties that the import
+    /// replaces.
+    fn take_request(&mut self, queue: &QueueName) -> PutRequest {
+        let mut options = std::mem::take(&mut self.options);
+        let properties = &mut options.properties;
+        properties.retain(|(name, _)| name != IMPORTED_FROM && name != FIRST_ID);
+        PutRequest {
+            queue: queue.clone(),
+            body: self.body.clone(),
+            options,
+        }
+    }
+
     /// Returns the source queue if the original put had an idempotency key.
     fn keyed_queue(&self) -> Option<QueueName> {
         has_key(&self.record).then(|| self.record.queue.clone())
@@ -120,14 +133,7 @@ impl DeadLetters<'_> {
                 earlier.add(letter.key(label) + BY, places);
                 let first_id = FirstId::of(letter.id, &letter.options.properties);
                 histories.push((first_id, self.predates_loss(&letter)?));
-                let mut options = std::mem::take(&mut letter.options);
-                let properties = &mut options.properties;
-                properties.retain(|(name, _)| name != IMPORTED_FROM && name != FIRST_ID);
-                puts.push(PutRequest {
-                    queue: queue.clone(),
-                    body: letter.body.clone(),
-                    options,
-                });
+                puts.push(letter.take_request(queue));
                 new.push(letter);
             }
             self.handle.give_way().await?;

@@ -280,8 +280,8 @@ impl Channel {
         self.status.lock().forwarding.note_use();
     }
 
-    /// Makes the channel compare its two ends if it has forwarded since the last comparison, and the
-    /// next one is due.
+    /// Makes the channel compare its two ends if it has forwarded since the last comparison, and
+    /// the next one is due.
     pub(crate) fn follow_forwarding(&self, now: Timestamp) {
         let mut status = self.status.lock();
         if status.forwarding.take_due_comparison(now) {
