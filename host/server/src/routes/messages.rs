@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::{Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use oncue_core::definition::Fault;
 use oncue_core::names::QueueName;
 use oncue_core::search::SearchText;
 use oncue_core::unit_of_work::PutAnswer;
-use oncue_manager::api::{Repeatable, Search, SearchPage};
+use oncue_manager::api::{Repeatable, SWITCH_WAIT, Search, SearchPage};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
@@ -134,38 +135,84 @@ pub(crate) async fn put_to(
     if payload.was_delayed {
         session.check_credentials()?;
     }
-    if app.service.has_homes()
-        && let Some(answer) =
-            Box::pin(crate::homes::put(app, session, queue, &parts, &payload)).await?
-    {
-        return Ok(answer);
+    if app.service.has_homes() {
+        return Box::pin(put_or_forward(app, session, queue, &parts, &payload)).await;
     }
     let (options, body) = if is_structured(&parts.headers)? {
-        let (headers, bytes) = (parts.headers.clone(), payload.bytes.clone());
-        let read = move || read_put(&headers, bytes, true);
         // Boxed, so that the future of a plain put stays small.
-        Box::pin(parsing::run(session.limits(), &payload, read)).await??
+        Box::pin(parse_put(session, &parts.headers, &payload)).await?
     } else {
         read_put(&parts.headers, std::mem::take(&mut payload.bytes), false)?
     };
     let repeatable = parts.extensions.get::<Repeatable>().copied();
     // Return the header buffer to the connection while the put waits for the disk.
     drop(parts);
-    let puts = vec![PutRequest {
+    let puts = single_put(queue, options, body);
+    let answers = session.messages().put_here(puts, repeatable).await?;
+    single_response(queue, &answers).ok_or_else(Problem::internal)
+}
+
+/// Handles a put to a queue that another queue manager may store.
+async fn put_or_forward(
+    app: &App,
+    session: &Session,
+    queue: &QueueName,
+    parts: &Parts,
+    payload: &Payload,
+) -> RouteResult<Response> {
+    let deadline = session.now().after(SWITCH_WAIT.as_millis() as u64);
+    let (repeatable, mut may_retry) = (parts.extensions.get::<Repeatable>().copied(), true);
+    loop {
+        if let Some(answer) = crate::homes::put(app, session, queue, parts, payload).await? {
+            return Ok(answer);
+        }
+        let (options, body) = parse_put(session, &parts.headers, payload).await?;
+        let puts = single_put(queue, options, body);
+        may_retry &= session.now() < deadline;
+        match session.messages().put_here(puts, repeatable).await {
+            // The switch began after the put was routed, so the put has not waited for it yet.
+            Err(error) if error.code == Code::QueueMoving && may_retry => may_retry = false,
+            answers => return single_response(queue, &answers?).ok_or_else(Problem::internal),
+        }
+    }
+}
+
+/// Reads a put's options and body without consuming `payload`.
+async fn parse_put(
+    session: &Session,
+    headers: &HeaderMap,
+    payload: &Payload,
+) -> RouteResult<(PutOptions, Bytes)> {
+    let bytes = payload.bytes.clone();
+    if !is_structured(headers)? {
+        return read_put(headers, bytes, false);
+    }
+    let headers = headers.clone();
+    let read = move || read_put(&headers, bytes, true);
+    parsing::run(session.limits(), payload, read).await?
+}
+
+#[inline]
+fn single_put(queue: &QueueName, options: PutOptions, body: Bytes) -> Vec<PutRequest> {
+    vec![PutRequest {
         queue: queue.clone(),
         body,
         options,
-    }];
-    let answers = session.messages().put_here(puts, repeatable).await?;
-    let [answer] = answers.as_slice() else {
+    }]
+}
+
+/// Returns [`put_response`] for the only result in `answers`.
+#[inline]
+fn single_response(queue: &QueueName, answers: &[PutAnswer]) -> Option<Response> {
+    let [answer] = answers else {
         tracing::error!(
             "internal error: a single put returned {} results instead of one; report this as a \
              bug",
             answers.len()
         );
-        return Err(Problem::internal());
+        return None;
     };
-    put_response(queue, answer).ok_or_else(Problem::internal)
+    put_response(queue, answer)
 }
 
 /// Builds the HTTP response to a put. The caller should treat `None` as an internal error, because
