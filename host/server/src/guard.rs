@@ -29,6 +29,7 @@ use crate::credentials::credential;
 use crate::endpoints::{Endpoint, is_api};
 use crate::error::{AsPage, NotDone, Problem};
 use crate::extract::{BodyRead, refuse_misplaced};
+use crate::homes::addressee::Addressee;
 use crate::reply::{RouteResult, protect};
 use crate::request_span::RequestSpan;
 use crate::routes::messages;
@@ -147,9 +148,10 @@ async fn answer(
     // Copied, because holding a slice of the headers makes the connection allocate a new buffer.
     let is_unnamed = app.options.security.audit.is_some() && endpoint.operation.action().is_none();
     let description = is_unnamed.then(|| endpoint.describe(request.method(), request.uri().path()));
+    let addressee = Addressee::of(&app.service, endpoint.operation, request.headers());
     let (call, admitted) = admit(api, endpoint, put, &request);
     let session = call.session();
-    let mut response = match admitted {
+    let mut response = match admitted.and_then(|it| addressee.check().map(|()| it)) {
         Ok(occupied) => {
             let mut response = match put {
                 Some(queue) => {

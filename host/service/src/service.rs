@@ -137,6 +137,11 @@ impl Service {
         self.0.handle.homes().in_use()
     }
 
+    #[must_use]
+    pub fn manager_name(&self) -> &str {
+        self.0.handle.manager_name()
+    }
+
     /// Returns the manager's current time.
     pub fn now(&self) -> Timestamp {
         self.0.handle.now()

@@ -35,6 +35,26 @@ fn an_unreachable_home_makes_the_channel_retry() {
 }
 
 #[test]
+fn a_request_is_not_carried_out_by_a_manager_with_another_name() {
+    let (paris, rome) = (Site::start("paris"), Site::start("rome"));
+    paris.set_secret("berlin", &rome.admin);
+    let channel = json!({"url": [rome.url], "token-secret": "berlin", "ca-file": rome.ca_file()});
+    (paris.send_json("PUT", "/v1/channels/berlin", &channel)).expect(201);
+    paris.says("queue define orders home=berlin", 0, "");
+    rome.says("queue define orders", 0, "");
+    rome.put("orders", b"own");
+    paris.post(MESSAGES, b"stray").expect(503);
+    let stopped = paris.wait_for_channel("berlin", "stopped");
+    assert_eq!(stopped["cause"], "wrong-manager");
+    let refusal = paris.post("/v1/queues/orders/get", b"").expect(503).json();
+    assert!(
+        refusal["detail"].to_string().contains("is stopped"),
+        "{refusal}"
+    );
+    assert_eq!(rome.bodies("orders"), ["own"]);
+}
+
+#[test]
 fn a_client_works_at_any_manager_within_its_own_rights() {
     let (paris, berlin) = pair();
     let headers = [

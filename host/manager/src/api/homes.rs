@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_core::channel::StopCause;
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, QueueAttributes};
 use oncue_core::home::{Move, MovePhase, Needs};
@@ -59,8 +60,8 @@ impl Homes<'_> {
     /// Returns the attributes of the channel to use for forwarding client requests to `manager`.
     ///
     /// # Errors
-    /// Returns an error message for the client if the channel is not defined, or if it needs an
-    /// operator's reset after a restore or repair of the store.
+    /// Returns an error message for the client if the channel is not defined, leads to another
+    /// manager, or needs an operator's reset after a restore or repair of the store.
     pub fn channel_to(self, manager: &ManagerName) -> Result<ChannelAttributes, String> {
         // Requiring the reset keeps a backup that was restored for testing from getting or putting
         // production messages.
@@ -74,6 +75,12 @@ impl Homes<'_> {
                  the channel. Otherwise, leave the channel running until it detects the change and \
                  stops by itself, then run \"oncue channel reset {manager}\""
             ));
+        }
+        // A receiver that runs an earlier release does not check a forwarded request's addressee.
+        if let Some(stop) = &channel.status.lock().progress.stop
+            && stop.cause == StopCause::WrongManager
+        {
+            return Err(format!("channel \"{manager}\" is stopped {}", stop.detail));
         }
         Ok(channel.attributes())
     }

@@ -26,6 +26,7 @@ use oncue_net::client::{Peer, Peers};
 use oncue_service::{Home, HomeLink, NEEDS_OBSERVE};
 use serde::Deserialize;
 
+use super::addressee::TO;
 use crate::error::Problem;
 use crate::reply::{RouteResult, protect};
 use crate::watched::Watched;
@@ -245,6 +246,9 @@ impl<'a> Forward<'a> {
         }
         let own = HeaderValue::from_str(own).map_err(|why| self.not_done(why))?;
         self.headers.append(VIA, own);
+        let home = HeaderValue::from_str(self.to.manager.as_str());
+        let home = home.map_err(|why| self.not_done(why))?;
+        self.headers.insert(TO, home);
         Ok(())
     }
 
@@ -307,6 +311,10 @@ impl<'a> Forward<'a> {
                      retry"
                 ),
             ),
+            _ if faults.iter().any(|it| it.path == TO.as_str()) => self.not_done(format!(
+                "an address of channel \"{home}\" leads to a queue manager with another name; \
+                 find it with \"oncue channel ping {home}\""
+            )),
             // Unchanged, these errors would seem to be about the client or this host.
             Code::NotAuthorized | Code::NotPermitted | Code::ForeignOrigin => {
                 self.not_done(format!("it refused the channel and replied: {detail}"))

@@ -26,6 +26,7 @@ use crate::reply::{RouteResult, json};
 use crate::routes::messages::{is_structured, read_put};
 use crate::wire::{lease, text};
 
+pub(crate) mod addressee;
 pub(crate) mod forward;
 
 /// The header that asks another queue manager to include handler error messages in its response to
