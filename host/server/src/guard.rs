@@ -165,6 +165,7 @@ async fn answer(
                     .await
                 }
             };
+            addressee.identify_store(&app.service, &mut response);
             if let Some((connection, occupied)) = connection.zip(occupied) {
                 stream::keep_connection(&mut response, connection, occupied);
             }

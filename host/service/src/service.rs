@@ -142,6 +142,12 @@ impl Service {
         self.0.handle.manager_name()
     }
 
+    /// Returns the id of the store, which changes at a restore or a repair.
+    #[must_use]
+    pub fn store_origin(&self) -> u32 {
+        self.0.handle.homes().store_origin()
+    }
+
     /// Returns the manager's current time.
     pub fn now(&self) -> Timestamp {
         self.0.handle.now()

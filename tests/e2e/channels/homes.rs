@@ -35,6 +35,20 @@ fn an_unreachable_home_makes_the_channel_retry() {
 }
 
 #[test]
+fn a_paused_sender_detects_that_the_home_has_lost_a_forwarded_put() {
+    let (mut paris, mut berlin) = pair();
+    paris.says("pause", 0, "");
+    paris.put("orders", b"one");
+    berlin.kill();
+    berlin.says("repair --accept-loss --data-dir data --yes", 0, "");
+    berlin.restart(&[]);
+    paris.restart(&[]);
+    paris.says("resume", 0, "");
+    let stopped = paris.wait_for_channel("berlin", "stopped");
+    assert_eq!(stopped["cause"], "receiver-restored");
+}
+
+#[test]
 fn a_request_is_not_carried_out_by_a_manager_with_another_name() {
     let (paris, rome) = (Site::start("paris"), Site::start("rome"));
     paris.set_secret("berlin", &rome.admin);

@@ -17,14 +17,17 @@ use crate::client::{Request, decode};
 
 /// Instructions for recovering the messages that a receiving queue manager lost when it was
 /// restored from a backup.
-const AFTER_RESTORE: [&str; 3] = [
+const AFTER_RESTORE: [&str; 4] = [
     "before the reset: if the receiver was restored from a backup, run \"oncue channel list\" on \
      the receiver and note the RECEIVED time, which the next batch overwrites. The receiver has \
-     lost any messages that it confirmed after that time",
+     lost any batches that it confirmed after that time",
     "messages that are waiting or in doubt are not lost, so do not put them again. The reset \
      either sends them or moves them to the dead-letter queue",
-    "after the reset: put any lost messages again, except those that were already handled. Use NEW \
-     idempotency keys, because a put with an old key can be skipped as a duplicate",
+    "after the reset: put the messages of lost batches again, except those that were already \
+     handled. Use NEW idempotency keys, because a put with an old key can be skipped",
+    "a single HTTP or console put to a queue whose home is the receiver is forwarded directly, not \
+     in a batch, so the RECEIVED time does not apply to it. It is lost only if it followed the \
+     receiver's backup. Repeat it with its ORIGINAL idempotency key, which the receiver checks",
 ];
 
 /// A warning for resetting a channel whose sender has gone back to an earlier state.

@@ -175,6 +175,9 @@ pub struct Progress {
     /// alarm.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checked_redrive: Option<Timestamp>,
+    /// The id of the receiver's store that has executed requests that clients made here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forwarded_to: Option<u32>,
 }
 
 /// Whether a channel's sender and receiver agree on which batch of messages was delivered last.
@@ -205,7 +208,9 @@ impl Progress {
         let known = self.origins.filter(|_| !canary("channel-ignores-origins"));
         let cause = if known.is_some_and(|known| known.sender != origin) {
             StopCause::SenderRestored
-        } else if known.is_some_and(|known| known.receiver != theirs.origin) {
+        } else if known.is_some_and(|known| known.receiver != theirs.origin)
+            || self.forwarded_to.is_some_and(|it| it != theirs.origin)
+        {
             StopCause::ReceiverRestored
         } else if last == self.confirmed {
             return Finding::InStep;
@@ -329,15 +334,22 @@ impl Progress {
         };
         let new_keys = match cause {
             StopCause::ReceiverRestored | StopCause::Gap => {
-                " Once you have reset the channel, put any lost messages again with new \
-                 idempotency keys, because a put with an old key is ignored as a duplicate."
+                " Once you have reset the channel, put the messages of lost batches again with \
+                 new idempotency keys, because a put with an old key is ignored as a duplicate."
             }
             _ => "",
+        };
+        let forwarded = match self.forwarded_to.is_some_and(|it| it != theirs.origin) {
+            true => {
+                " Requests that were forwarded after the receiver's backup are lost too, and are \
+                 not part of any batch. Repeat such a put with its ORIGINAL idempotency key."
+            }
+            false => "",
         };
         format!(
             "because {fact}. The last batch is number {here} on this queue manager, and number \
              {there} on the receiver \"{peer}\". {lost}{doubled} may arrive twice if they are sent \
-             again.{earlier}{new_keys}{hint}",
+             again.{earlier}{new_keys}{forwarded}{hint}",
             hint = reset_hint(peer.as_str())
         )
     }

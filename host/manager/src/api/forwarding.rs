@@ -24,11 +24,11 @@ impl ForwardReporter {
         self.channel.iter().for_each(|it| it.note_forwarding());
     }
 
-    /// Reports that the other manager has executed a request. Await this before responding to the
-    /// client, so that the channel can detect a restore that undoes the request.
-    pub async fn succeeded(&self) {
+    /// Reports that the store with the id `origin` has executed a request. Await this before
+    /// responding to the client, so that the channel can detect a restore that undoes the request.
+    pub async fn succeeded(&self, origin: u32) {
         if let Some(channel) = &self.channel {
-            Sender::new(&self.shared, channel).record_receiver().await;
+            Sender::new(&self.shared, channel).record_home(origin).await;
         }
     }
 
@@ -49,6 +49,12 @@ impl fmt::Debug for ForwardReporter {
 }
 
 impl Homes<'_> {
+    /// Returns the id of the local store, for the response to a forwarded request.
+    #[must_use]
+    pub fn store_origin(self) -> u32 {
+        self.shared.store.next_id().origin
+    }
+
     /// Returns the reporter for requests that are forwarded to `manager`.
     #[must_use]
     pub fn reporter_for(self, manager: &ManagerName) -> ForwardReporter {

@@ -227,7 +227,10 @@ impl Channel {
                 .is_some_and(|known| known.sender != first_id.origin),
             ..Status::default()
         };
-        status.forwarding.has_stored_origins = progress.origins.is_some();
+        // A comparison may have been pending when the host stopped.
+        if progress.forwarded_to.is_some() {
+            status.forwarding.note_use();
+        }
         status.set_progress(progress, &held);
         Ok(Self {
             name,

@@ -1,9 +1,11 @@
-//! Checks that a forwarded request has reached the queue manager for which it was meant.
+//! Checks that a forwarded request has reached the queue manager for which it was meant, and tells
+//! the sender which store has handled it.
 //!
 //! A wrong URL can lead to another manager that has a queue of the same name. Earlier releases
 //! neither send nor check these headers.
 
-use axum::http::{HeaderMap, HeaderName};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use axum::response::Response;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_manager::ApiError;
@@ -13,6 +15,14 @@ use crate::reply::RouteResult;
 
 /// The request header that names the queue manager that must handle the request.
 pub(super) const TO: HeaderName = HeaderName::from_static("x-oncue-to");
+
+/// The response header that holds the id of the store, which changes at a restore or a repair.
+const STORE: HeaderName = HeaderName::from_static("x-oncue-store");
+
+/// Returns the id of the store that has handled a forwarded request.
+pub(super) fn store_of(response: &HeaderMap) -> Option<u32> {
+    response.get(STORE)?.to_str().ok()?.parse().ok()
+}
 
 /// Whether a request names a queue manager, and if so, whether it names this one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,6 +43,15 @@ impl Addressee {
                 false => Self::Other,
             },
             _ => Self::Unnamed,
+        }
+    }
+
+    /// Adds the store's id to a successful response, if the request was forwarded here.
+    #[inline]
+    pub(crate) fn identify_store(self, service: &Service, response: &mut Response) {
+        if self == Self::This && response.status().is_success() {
+            let id = HeaderValue::from(service.store_origin());
+            response.headers_mut().insert(STORE, id);
         }
     }
 

@@ -26,7 +26,7 @@ use oncue_net::client::{Peer, Peers};
 use oncue_service::{Home, HomeLink, NEEDS_OBSERVE};
 use serde::Deserialize;
 
-use super::addressee::TO;
+use super::addressee::{TO, store_of};
 use crate::error::Problem;
 use crate::reply::{RouteResult, protect};
 use crate::watched::Watched;
@@ -213,9 +213,6 @@ impl<'a> Forward<'a> {
                     timeout = format_millis(channel.timeout)
                 )))
             })?;
-        if !self.parts.method.is_safe() {
-            self.to.reporter.succeeded().await;
-        }
         // The home can also stop responding after it has sent the headers.
         Ok(response.map(|body| Watched::finite(body, stall, || ())))
     }
@@ -270,6 +267,9 @@ impl<'a> Forward<'a> {
                 .headers()
                 .contains_key(crate::wire::header::REQUEST_ID)
         {
+            if let Some(store) = store_of(answer.headers()) {
+                self.to.reporter.succeeded(store).await;
+            }
             *answer.headers_mut() = returned_headers(answer.headers());
             return Ok(answer);
         }

@@ -12,10 +12,6 @@ pub(crate) struct Forwarding {
     /// Whether the channel has forwarded since the last comparison became due.
     needs_comparison: bool,
     next_comparison: Timestamp,
-    /// Whether the store has the ids of both ends, without which no restore can be detected.
-    pub(crate) has_stored_origins: bool,
-    /// The earliest time at which to ask again for the id of a receiver that has refused.
-    next_first_contact: Timestamp,
 }
 
 impl Forwarding {
@@ -23,18 +19,9 @@ impl Forwarding {
         (self.has_forwarded, self.needs_comparison) = (true, true);
     }
 
-    /// Returns whether the channel has forwarded anything since it was opened.
+    /// Returns whether the channel has forwarded anything.
     pub(crate) fn has_forwarded(&self) -> bool {
         self.has_forwarded
-    }
-
-    /// Returns whether the receiver should be asked for its store's id now.
-    pub(crate) fn needs_first_contact(&self, now: Timestamp) -> bool {
-        !self.has_stored_origins && now >= self.next_first_contact
-    }
-
-    pub(crate) fn note_refused_contact(&mut self, now: Timestamp) {
-        self.next_first_contact = now.after(INTERVAL);
     }
 
     /// Returns whether a comparison is due. If so, the caller must start it.

@@ -64,7 +64,6 @@ pub(crate) async fn call(
         TransferAnswer::Home(answer) => {
             if is_step {
                 channel.note_forwarding();
-                sender.record_receiver().await;
             }
             Ok(answer)
         }

@@ -276,9 +276,7 @@ impl Sender<'_> {
                 return Err(error.into());
             }
         }
-        let mut status = self.channel.status.lock();
-        status.forwarding.has_stored_origins = progress.origins.is_some();
-        status.set_progress(progress, held);
+        self.channel.status.lock().set_progress(progress, held);
         Ok(())
     }
 }

@@ -188,34 +188,17 @@ impl<'a> Sender<'a> {
         Ok(Continue(()))
     }
 
-    /// Stores the id of the receiver's store, unless that has been done. A later comparison then
-    /// detects a restore of the receiver.
-    ///
-    /// This works even if the channel may not send, because a pause or an operator's stop does not
-    /// hold forwarded requests. After a failure, the next call tries again.
-    pub(crate) async fn record_receiver(&self) {
-        let is_needed = || {
-            let status = self.channel.status.lock();
-            status.forwarding.needs_first_contact(self.shared.now()) && !status.progress.has_fault()
-        };
-        if !is_needed() {
+    /// Stores `origin` as the id of the store that executes the forwarded requests, unless an id is
+    /// already stored. After a failure, the next request tries again.
+    pub(crate) async fn record_home(&self, origin: u32) {
+        if self.channel.status.lock().progress.forwarded_to.is_some() {
             return;
         }
-        let answer = self.request_by(self.channel.attributes(), None, None).await;
-        match answer.map_err(|error| error.cause) {
-            Ok(TransferAnswer::Stands(theirs)) => {
-                let mut held = self.channel.held.lock().await;
-                // The channel's task or an operator may have acted in the meantime.
-                if is_needed() {
-                    drop(self.compare(&mut held, &theirs).await);
-                }
-            }
-            Err(LinkError::NotSent(_)) => {}
-            // Without the pause, each forwarded request would repeat the refusal or the timeout.
-            Ok(_) | Err(_) => {
-                let mut status = self.channel.status.lock();
-                status.forwarding.note_refused_contact(self.shared.now());
-            }
+        let held = self.channel.held.lock().await;
+        let mut progress = self.channel.progress();
+        if progress.forwarded_to.is_none() {
+            progress.forwarded_to = Some(origin);
+            drop(self.save(progress, Unit::default(), &held).await);
         }
     }
 
@@ -392,11 +375,8 @@ impl<'a> Sender<'a> {
                     receiver: theirs.origin,
                 });
                 // The first batch saves the ids, but a channel that forwards may never send one.
-                let is_unrecorded = {
-                    let forwarding = &channel.status.lock().forwarding;
-                    forwarding.has_forwarded() && !forwarding.has_stored_origins
-                };
-                if is_unrecorded {
+                let has_forwarded = channel.status.lock().forwarding.has_forwarded();
+                if progress.confirmed.number == 0 && has_forwarded {
                     self.save(progress, Unit::default(), held).await?;
                 } else {
                     channel.status.lock().set_progress(progress, held);

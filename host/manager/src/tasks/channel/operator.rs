@@ -62,6 +62,10 @@ impl Sender<'_> {
                 }
                 if let Some(theirs) = &stop.seen {
                     progress.accept(self.channel.origin(), theirs);
+                    // With any other cause, the loss of forwarded requests has not been reported.
+                    if stop.cause == StopCause::ReceiverRestored {
+                        progress.forwarded_to = progress.forwarded_to.and(Some(theirs.origin));
+                    }
                 } else if self.channel.awaits_reset()
                     && progress.confirmed.number == 0
                     && progress.in_doubt.is_none()
@@ -71,7 +75,9 @@ impl Sender<'_> {
                     progress.origins = None;
                     self.channel.status.lock().wants_check = false;
                 }
+                let has_forwarded = progress.forwarded_to.is_some();
                 self.resume(&mut held, progress).await?;
+                self.channel.status.lock().wants_check |= has_forwarded;
                 tracing::warn!(channel = %name, ?choice, set_aside, "the channel was reset");
             }
         }

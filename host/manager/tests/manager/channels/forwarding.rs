@@ -1,5 +1,7 @@
 //! A channel that only carries forwarded requests still detects outages and restores.
 
+use oncue_manager::contract::channel::ResetChoice::Resend;
+
 use super::mismatches::{assert_stopped, restored};
 use super::{Site, berlin, pair};
 
@@ -16,25 +18,42 @@ fn a_forwarded_request_lets_the_channel_detect_a_later_restore() {
     assert_stopped(&mut paris, "receiver-restored", "store was restored");
 }
 
-#[test]
-fn a_paused_channel_records_its_receiver_before_a_forwarded_request_is_acknowledged() {
-    let (mut paris, mut home) = pair();
-    paris.rig.define("to.berlin", &[("trigger", "none")]);
-    let forward = |site: &Site| {
-        let reporter = site.rig.handle.homes().reporter_for(&berlin());
-        reporter.sending();
-        let response = async move { reporter.succeeded().await };
-        site.wire.tasks.lock().push(Box::pin(response));
-    };
-    forward(&paris);
-    paris.send_to(&mut home);
-    forward(&paris);
-    assert!(paris.request().is_none());
+/// Reports a forwarded request that `home` has executed, and restarts `site` before it compares the
+/// channel's ends.
+fn restarted_after_forwarding(mut site: Site, home: &Site) -> Site {
+    let reporter = site.rig.handle.homes().reporter_for(&berlin());
+    let origin = home.rig.handle.homes().store_origin();
+    site.rig.drive(reporter.succeeded(origin));
+    site.restart()
+}
 
-    let (mut paris, mut home) = (paris.restart(), restored(&home));
-    paris.rig.define("to.berlin", &[("trigger", "first")]);
+#[test]
+fn a_restart_compares_the_store_that_executed_a_forwarded_request() {
+    let (paris, home) = pair();
+    let (mut paris, mut home) = (restarted_after_forwarding(paris, &home), restored(&home));
+    paris.rig.advance(1_000);
+    paris.send_to(&mut home);
+    assert_stopped(&mut paris, "receiver-restored", "ORIGINAL idempotency key");
+    paris.reset(Resend);
     paris.order("one", &mut home);
-    assert_stopped(&mut paris, "receiver-restored", "store was restored");
+    assert_eq!(home.rig.bodies("orders"), ["one"]);
+}
+
+#[test]
+fn a_restore_of_the_sender_does_not_hide_a_restore_of_the_home() {
+    for is_stopped_by_operator in [false, true] {
+        let (paris, home) = pair();
+        let mut paris = restored(&restarted_after_forwarding(paris, &home));
+        let mut home = restored(&home);
+        if is_stopped_by_operator {
+            paris.stop();
+        }
+        paris.send_to(&mut home);
+        paris.reset(Resend);
+        paris.rig.advance(1_000);
+        paris.send_to(&mut home);
+        assert_stopped(&mut paris, "receiver-restored", "ORIGINAL idempotency key");
+    }
 }
 
 #[test]
