@@ -117,10 +117,11 @@ impl Connection {
         Ok(self.wire.queue_with_types(statement, parameters, rows)?)
     }
 
-    /// Queues a request for the types of a statement's parameters. The statement does not run.
-    pub(crate) fn describe(&mut self, statement: &str) -> Result<(), Fault> {
+    /// Queues a request for the types of a statement's parameters, of which the first have the
+    /// `declared` types. The statement does not run.
+    pub(crate) fn describe(&mut self, statement: &str, declared: &[u32]) -> Result<(), Fault> {
         self.queued += 1;
-        Ok(self.wire.describe(statement)?)
+        Ok(self.wire.describe(statement, declared)?)
     }
 
     /// Buffers statements that make the open transaction's commit durable, even if

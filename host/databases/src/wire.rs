@@ -124,9 +124,10 @@ impl Wire {
         })
     }
 
-    /// Queues a request for the types that the server infers for a statement's parameters.
-    pub(crate) fn describe(&mut self, statement: &str) -> io::Result<()> {
-        frontend::parse("", statement, std::iter::empty(), &mut self.output)?;
+    /// Queues a request for the types that the server infers for a statement's parameters. The
+    /// first parameters have the `declared` types.
+    pub(crate) fn describe(&mut self, statement: &str, declared: &[u32]) -> io::Result<()> {
+        frontend::parse("", statement, declared.iter().copied(), &mut self.output)?;
         frontend::describe(b'S', "", &mut self.output)
     }
 

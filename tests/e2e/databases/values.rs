@@ -275,8 +275,28 @@ fn each_use_of_a_timestamp_reads_the_same_value(scene: &Scene) {
             assert_eq!(report["rows"], json!([["boolean:true"]]), "{sql}");
         }
     }
-    let untyped = format!("SELECT {zoned} < $1, to_jsonb($1)");
-    let step = json!({ "sql": untyped, "parameters": [format!("text:{ahead}")] });
+    let value = format!("timestamptz:{ahead}");
+    for (rest, is_refused) in [
+        ("$1::timestamptz > $1::date", true),
+        ("$1 BETWEEN zoned AND local", true),
+        ("$1 NOT BETWEEN zoned AND zoned", false),
+        ("zoned BETWEEN $1 AND $1 + interval '1 day'", false),
+        ("zoned < $1, date_trunc('day', $1), to_jsonb($1)", false),
+        ("zoned > $1", false),
+    ] {
+        let table = format!("(SELECT {zoned} AS zoned, {local} AS local) t");
+        let tail = rest
+            .strip_suffix("> $1")
+            .map_or("", |_| "GROUP BY zoned > $1");
+        let report = run(&format!("SELECT {rest} FROM {table} {tail}"), &value);
+        assert_eq!(
+            report["error"].as_str(),
+            is_refused.then_some("42804"),
+            "{report}"
+        );
+    }
+    let sql = format!("SELECT {zoned} < $1, {local} < $1");
+    let step = json!({ "sql": sql, "parameters": [value] });
     let report = scene.run(json!(["@begin", step, "SELECT 1", "@rollback", "SELECT 1"]));
     assert_eq!(errors(&report), ["ok", "42804", "25P02", "ok", "ok"]);
 }

@@ -5,6 +5,7 @@ mod inference;
 mod locks;
 mod placeholder;
 mod reuse;
+mod separation;
 mod session;
 
 use std::time::Duration;

@@ -59,7 +59,7 @@ impl OpenTransaction {
         }
         let connection = self.for_call()?;
         let earlier = connection.queued();
-        connection.describe(statement)?;
+        connection.describe(statement, &[])?;
         let types = self.exchange(earlier, 0).await?.parameter_types;
         let mut binary = BTreeMap::from([(BYTEA, true), (BYTEA_ARRAY, true)]);
         let mut json = BTreeMap::from(JSON_TYPES.map(|id| (id, true)));

@@ -52,6 +52,8 @@ pub(super) enum Position {
     Zoned,
     /// An operand of a sum, a difference, a product or a quotient.
     Arithmetic,
+    /// The left operand of `BETWEEN`, `NOT BETWEEN` or another negated test.
+    Ranged,
     #[default]
     Other,
 }
@@ -101,7 +103,7 @@ struct Context<'a> {
     outer: Vec<(Clause, &'a str)>,
 }
 
-fn is_any(token: &str, words: &[&str]) -> bool {
+pub(super) fn is_any(token: &str, words: &[&str]) -> bool {
     words.iter().any(|it| token.eq_ignore_ascii_case(it))
 }
 
@@ -161,6 +163,8 @@ impl<'a> Context<'a> {
             .any(|it| is_any(it, &["+", "-", "*", "/"]))
         {
             Position::Arithmetic
+        } else if is_any(next, &["between", "not"]) {
+            Position::Ranged
         } else {
             Position::Other
         }
@@ -181,7 +185,7 @@ impl<'a> Context<'a> {
 }
 
 /// Returns the tokens of `sql`, without the parentheses that only enclose a parameter.
-fn tokens(sql: &str) -> Vec<&str> {
+pub(super) fn tokens(sql: &str) -> Vec<&str> {
     let groups = |before: &str| {
         let is_name = before.starts_with(|it: char| it.is_alphabetic() || matches!(it, '_' | '\''));
         !is_name || is_any(before, &BEFORE_EXPRESSION)
@@ -201,18 +205,16 @@ fn tokens(sql: &str) -> Vec<&str> {
 }
 
 /// One occurrence of a parameter.
-struct Use<'a> {
-    index: usize,
-    /// The placeholder, as a slice of the statement.
-    text: &'a str,
-    position: Position,
-    cast: Option<Cast<'a>>,
-    /// Whether `IS NULL` or `IS NOT NULL` follows, which gives the parameter no type.
-    is_null_test: bool,
+pub(super) struct Use<'a> {
+    pub(super) index: usize,
+    /// The position of the placeholder among the statement's tokens.
+    pub(super) at: usize,
+    pub(super) position: Position,
+    pub(super) cast: Option<Cast<'a>>,
 }
 
 /// Returns the uses of the first `count` parameters among `tokens`.
-fn uses<'a>(tokens: &[&'a str], count: usize) -> Vec<Use<'a>> {
+pub(super) fn uses<'a>(tokens: &[&'a str], count: usize) -> Vec<Use<'a>> {
     let (mut found, mut context) = (Vec::new(), Context::default());
     for (at, &token) in tokens.iter().enumerate() {
         let number = token.strip_prefix('$').and_then(|it| it.parse().ok());
@@ -220,13 +222,11 @@ fn uses<'a>(tokens: &[&'a str], count: usize) -> Vec<Use<'a>> {
         if let Some(index) = index.filter(|it| *it < count) {
             let rest = &tokens[at + 1..];
             let next = rest.first().copied().unwrap_or_default();
-            let has_null = rest.iter().take(3).any(|it| is_any(it, &["null"]));
             found.push(Use {
                 index,
-                text: token,
+                at,
                 position: context.position(next),
                 cast: context.cast(rest),
-                is_null_test: is_any(next, &["is"]) && has_null,
             });
         }
         context.advance(token);
@@ -255,36 +255,10 @@ pub(super) fn scan(sql: &str, count: usize) -> (Vec<Placeholder<'_>>, bool) {
     (found, tokens.contains(&"/"))
 }
 
-/// Rewrites `sql` so that the uses without a cast of each `chosen` parameter share no placeholder
-/// with any other use. The added placeholders follow the existing ones.
-///
-/// Also returns the index of the original parameter for each added placeholder.
-pub(super) fn separate(sql: &str, chosen: &[bool]) -> (String, Vec<usize>) {
-    let (uses, mut is_taken) = (uses(&tokens(sql), chosen.len()), vec![false; chosen.len()]);
-    for it in &uses {
-        is_taken[it.index] |= it.cast.is_some();
-    }
-    let (mut text, mut copied, mut added) = (String::new(), 0, Vec::new());
-    for it in (uses.iter()).filter(|it| chosen[it.index] && it.cast.is_none()) {
-        let replacement = if it.is_null_test {
-            "NULL".to_owned()
-        } else if std::mem::replace(&mut is_taken[it.index], true) {
-            added.push(it.index);
-            format!("${}", chosen.len() + added.len())
-        } else {
-            continue;
-        };
-        let start = it.text.as_ptr().addr() - sql.as_ptr().addr();
-        text.extend([&sql[copied..start], " ", &replacement, " "]);
-        copied = start + it.text.len();
-    }
-    (text + &sql[copied..], added)
-}
-
 #[cfg(test)]
 mod tests {
     use super::Position::{Arithmetic, Assigned, IntegerFunction, NumericFunction, Other, Zoned};
-    use super::{scan, separate};
+    use super::scan;
 
     #[test]
     fn the_first_use_determines_the_position() {
@@ -313,18 +287,6 @@ mod tests {
             ("SELECT $1 AT TIME ZONE 'UTC'", Zoned),
         ] {
             assert_eq!(scan(sql, 2).0[0].position, position, "{sql}");
-        }
-    }
-
-    #[test]
-    fn each_use_without_a_cast_gets_its_own_placeholder() {
-        for (sql, expected, added) in [
-            ("f($1,$2,$2,'$1',$1)", "f($1,$2,$2,'$1', $3 )", &[0][..]),
-            ("f($1,($1)::date)", "f( $3 ,($1)::date)", &[0]),
-            ("f($1,$1 IS NULL)", "f($1, NULL  IS NULL)", &[]),
-        ] {
-            let separated = separate(sql, &[true, false]);
-            assert_eq!(separated, (expected.to_owned(), added.to_vec()));
         }
     }
 

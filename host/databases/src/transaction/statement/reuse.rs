@@ -8,7 +8,8 @@
 use oncue_core::sql::{SqlError, Value};
 
 use super::inference::{DATATYPE_MISMATCH, TEXT_TYPES, has_offset, scalars};
-use super::placeholder::separate;
+use super::placeholder::{Position, scan};
+use super::separation::{Separated, separate};
 use super::{Failure, OpenTransaction, server_error};
 
 /// The class of SQLSTATE that includes the failures to infer a type.
@@ -26,15 +27,19 @@ impl OpenTransaction {
         let is_zoned = |(value, type_oid): (&Value, &u32)| {
             !TEXT_TYPES.contains(type_oid) && scalars(value).iter().any(has_offset)
         };
-        let chosen = Vec::from_iter(values.iter().zip(inferred).map(is_zoned));
+        let mut chosen = Vec::from_iter(values.iter().zip(inferred).map(is_zoned));
         if !chosen.contains(&true) {
             return Ok(None);
         }
-        let (separated, added) = separate(statement, &chosen);
+        for (is_chosen, usage) in chosen.iter_mut().zip(scan(statement, values.len()).0) {
+            *is_chosen &=
+                !usage.is_cast() && (usage.is_reused() || usage.position == Position::Ranged);
+        }
+        let Separated { text, added } = separate(statement, &chosen);
         if added.is_empty() {
             return Ok(None);
         }
-        self.for_call()?.describe(&separated)?;
+        self.for_call()?.describe(&text, inferred)?;
         let types = match self.exchange(0, 0).await {
             Ok(reply) => reply.parameter_types,
             // Some use has no type of its own, so the types may differ.
@@ -45,12 +50,10 @@ impl OpenTransaction {
             }
             Err(other) => return Err(other),
         };
-        let differs = |at: usize, original: usize| {
+        let differs = |&(original, at): &(usize, usize)| {
             (types.get(at)).is_none_or(|it| *it != inferred[original] && !TEXT_TYPES.contains(it))
         };
-        let mut pairs = added.into_iter().zip(chosen.len()..);
-        let mixed =
-            pairs.find(|&(original, at)| differs(at, original) || differs(original, original));
+        let mixed = added.into_iter().zip(chosen.len()..).find(differs);
         Ok(mixed.map(|(original, _)| mixed_uses(&values[original], original + 1)))
     }
 }
@@ -61,8 +64,8 @@ fn mixed_uses(value: &Value, number: usize) -> SqlError {
         Value::Array(_) => "[]",
     };
     let message = format!(
-        "parameter ${number} is a timestamp with a UTC offset, and its uses do not all expect the \
-         same type, which can change the date or the time; pass a separate parameter for each use, \
+        "parameter ${number} is a timestamp with a UTC offset, and its uses may expect different \
+         types, which can change the date or the time; pass a separate parameter for each use, \
          or write ${number}::timestamptz{suffix} at every use"
     );
     server_error(DATATYPE_MISMATCH, message)
