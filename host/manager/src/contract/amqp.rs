@@ -189,12 +189,16 @@ fn without_replaced_keys(copy: Publication) -> Publication {
     }
 }
 
-/// Returns a message's AMQP metadata for an export, without the confidential routing keys in `BCC`.
+/// Returns a message's AMQP metadata for an export, without the confidential routing keys in `BCC`
+/// and the idempotency key.
 #[must_use]
 pub fn for_export(stored: &Publication) -> Publication {
     // Dead-lettering sets an empty `BCC` header as a marker when it replaces the routing keys. Keep
     // the marker, so that `restore` drops the obsolete `CC` keys.
-    let copy = stored.clone().without_bcc();
+    let mut copy = stored.clone().without_bcc();
+    if copy.header(IDEMPOTENCY_KEY).is_some() {
+        copy = copy.with_headers(&[(IDEMPOTENCY_KEY, None)]);
+    }
     match stored.header(BCC) {
         Some(FieldValue::Array(keys)) if keys.is_empty() => {
             copy.with_headers(&[(BCC, Some(FieldValue::Array(keys)))])

@@ -80,3 +80,12 @@ fn an_imported_dead_letter_does_not_regain_replaced_cc_keys() {
         assert_eq!(options.amqp.unwrap().header("CC").is_none(), is_rerouted);
     }
 }
+
+#[test]
+fn an_export_does_not_show_the_publishers_idempotency_key() {
+    let headers = ["oncue-idempotency-key", "kept"].map(|name| (name, Some("x".into())));
+    let stored = Publication::routed("shop", "rpc").unwrap();
+    let exported = for_export(&stored.with_headers(&headers));
+    assert_eq!(exported.header("oncue-idempotency-key"), None);
+    assert_eq!(exported.header("kept"), Some("x".into()));
+}
