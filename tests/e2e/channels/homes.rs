@@ -40,7 +40,7 @@ fn a_paused_sender_detects_that_the_home_has_lost_a_forwarded_put() {
     paris.says("pause", 0, "");
     paris.put("orders", b"one");
     berlin.kill();
-    berlin.says("repair --accept-loss --data-dir data --yes", 0, "");
+    berlin.says("repair --accept-loss --data-dir data", 0, "");
     berlin.restart(&[]);
     paris.restart(&[]);
     paris.says("resume", 0, "");

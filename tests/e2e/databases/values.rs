@@ -311,6 +311,9 @@ fn a_real_parameter_keeps_its_digits(scene: &Scene) {
         let report = scene.try_step(json!({ "sql": sql, "parameters": [value] }));
         assert_eq!(report["error"] == "42804", is_refused, "{report}");
     }
+    let array = ["text:{NULL,\"19.9899999\"}"];
+    let step = json!({ "sql": "SELECT 19.99::real = ANY($1)", "parameters": array });
+    assert_eq!(scene.try_step(step)["error"], "42804");
 }
 
 fn results_and_errors_are_described(scene: &Scene) {

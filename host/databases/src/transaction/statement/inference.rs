@@ -46,21 +46,20 @@ pub(super) fn scalars(value: &Value) -> &[Scalar] {
 /// Returns whether `scalar` is a timestamp with a UTC offset, or the text of one.
 pub(super) fn has_offset(scalar: &Scalar) -> bool {
     let has_zone = |time: &str| time.contains(['+', '-']) || time.contains(char::is_alphabetic);
+    let is_zoned = |text: &str| is_timestamp(text) && text.get(11..).is_some_and(has_zone);
     match scalar {
         Scalar::Timestamptz(_) => true,
-        Scalar::Text(text) => {
-            let text = first_element(text);
-            is_timestamp(text) && text.get(11..).is_some_and(has_zone)
-        }
+        Scalar::Text(text) => elements(text).any(is_zoned),
         _ => false,
     }
 }
 
-/// Returns the first element of an array's text form, or else all of `text`. The JavaScript kit
-/// sends an array as a string.
-fn first_element(text: &str) -> &str {
-    let elements = text.strip_prefix("{\"");
-    elements.and_then(|it| it.split('"').next()).unwrap_or(text)
+/// Splits the text form of an array of numbers or timestamps, which is how the JavaScript kit sends
+/// an array. Returns any other text whole.
+fn elements(text: &str) -> impl Iterator<Item = &str> {
+    let is_array = text.starts_with('{');
+    let parts = text.split(move |it| is_array && matches!(it, '{' | '}' | ',' | '"'));
+    parts.map(str::trim)
 }
 
 /// Returns whether PostgreSQL could misread any of the values.
@@ -175,7 +174,7 @@ fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> St
         Value::Array(_) => "[]",
     };
     let cast = match misread {
-        Scalar::Text(text) if is_timestamp(first_element(text)) => "timestamptz",
+        Scalar::Text(text) if elements(text).any(is_timestamp) => "timestamptz",
         other => sql_type(other).unwrap_or("numeric"),
     };
     let cast = format!("${number}::{cast}{suffix}");
@@ -194,15 +193,15 @@ fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> St
 /// Returns whether `scalar` is a string that holds a number or a timestamp. Most kits send decimals
 /// and timestamps as strings.
 fn is_typed_text(scalar: &Scalar) -> bool {
-    let is_typed = |text: &str| text.trim().parse::<f64>().is_ok() || is_timestamp(text);
-    matches!(scalar, Scalar::Text(text) if is_typed(first_element(text)))
+    let is_typed = |text: &str| text.parse::<f64>().is_ok() || is_timestamp(text);
+    matches!(scalar, Scalar::Text(text) if elements(text).any(is_typed))
 }
 
 /// Returns whether `text` starts with a date in ISO format, followed by a time.
 fn is_timestamp(text: &str) -> bool {
     matches!(
         text.as_bytes(),
-        [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b' ', ..]
+        [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b't' | b' ', ..]
     )
 }
 
@@ -215,7 +214,9 @@ fn is_misread(scalar: &Scalar, read_as: &str) -> bool {
         (Scalar::Integer(value), "real") => value.unsigned_abs() > 1 << f32::MANTISSA_DIGITS,
         (Scalar::Integer(value), "float8") => value.unsigned_abs() > 1 << f64::MANTISSA_DIGITS,
         (Scalar::Float(value), "real") => !fits_real(*value),
-        (Scalar::Text(text), "real") => text.trim().parse().is_ok_and(|it| !fits_real(it)),
+        (Scalar::Text(text), "real") => {
+            elements(text).any(|it| it.parse().is_ok_and(|it| !fits_real(it)))
+        }
         (Scalar::Numeric(_), _) => {
             !matches!(read_as, "numeric" | "date" | "timestamp" | "timestamptz")
         }
@@ -233,7 +234,7 @@ fn fits_real(value: f64) -> bool {
 
 /// Returns whether the text of a timestamp has no time of day other than 00:00:00.
 fn is_midnight(timestamp: &str) -> bool {
-    let Some((_, time)) = timestamp.split_once(['T', ' ']) else {
+    let Some((_, time)) = timestamp.split_once(['T', 't', ' ']) else {
         return true;
     };
     let time = time

@@ -58,7 +58,7 @@ pub(super) enum Position {
     Other,
 }
 
-/// The start of a cast's type, and whether `WITH` follows, as in `timestamp with time zone`.
+/// The first word of a cast's type, and whether `WITH` follows, as in `timestamp with time zone`.
 type Cast<'a> = (&'a str, bool);
 
 /// How a statement uses one parameter.
@@ -179,8 +179,13 @@ impl<'a> Context<'a> {
             }
             _ => return None,
         };
-        let has_zone = name.get(1).is_some_and(|it| is_any(it, &["with"]));
-        Some((*name.first()?, has_zone))
+        let (name, rest) = match name {
+            [_, ".", unqualified @ ..] => unqualified.split_first()?,
+            _ => name.split_first()?,
+        };
+        let precision = |it: &&&str| matches!(it.as_bytes(), [b'(' | b')' | b'0'..=b'9']);
+        let after = rest.iter().take(4).find(|it| !precision(it));
+        Some((name, after.is_some_and(|it| is_any(it, &["with"]))))
     }
 }
 
@@ -296,6 +301,8 @@ mod tests {
             ("SELECT $1::date, CAST($1 AS DATE)", true),
             ("SELECT ($1)::date, CAST(($1) AS date)", true),
             ("SELECT f($1)::date", false),
+            ("SELECT $1::pg_catalog.date, $1::pg_catalog.time", false),
+            ("SELECT $1::time(3), $1::time(3) with time zone", false),
             ("SELECT $1::date, $1", false),
             ("SELECT $1, $1::date", false),
             ("SELECT $1::timestamp, $1::timestamp with time zone", false),
