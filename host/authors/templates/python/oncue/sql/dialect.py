@@ -1,6 +1,7 @@
 """The SQLAlchemy dialect. Its URL is `postgresql+oncue://`, or `postgresql+oncue:///NAME` for a
 database other than the default."""
 
+import math
 import re
 import weakref
 from collections.abc import Mapping
@@ -49,7 +50,11 @@ def _would_change(value: object, cast: str) -> bool:
         return isinstance(value, datetime)
     if isinstance(value, Decimal):
         return value != value.to_integral_value()
-    return isinstance(value, float) and not value.is_integer()
+    if not isinstance(value, float):
+        return False
+    # The error of a float such as 1.15 * 100 is no fraction, and the column has rounded it too.
+    tolerance = min(4 * math.ulp(value), 1e-6)
+    return not math.isfinite(value) or abs(value - round(value)) > tolerance
 
 
 def _note_proxy(connection: Any, _record: object, proxy: object) -> None:
