@@ -57,7 +57,8 @@ pub(super) fn has_offset(scalar: &Scalar) -> bool {
 /// Splits the text form of an array of numbers or timestamps, which is how the JavaScript kit sends
 /// an array. Returns any other text whole.
 fn elements(text: &str) -> impl Iterator<Item = &str> {
-    let is_array = text.starts_with('{');
+    // A JSON object starts with a brace too.
+    let is_array = text.starts_with('{') && !text.contains("\":");
     let parts = text.split(move |it| is_array && matches!(it, '{' | '}' | ',' | '"'));
     parts.map(str::trim)
 }

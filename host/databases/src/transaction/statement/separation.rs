@@ -1,8 +1,8 @@
 //! Rewrites a statement so that the server infers a type for each use of a parameter. The result is
 //! only described, never run, so it need not have the same meaning.
 //!
-//! Only a use whose type comes from a column or a cast gets a placeholder of its own. Any other use,
-//! such as `$1 + interval '1 day'`, may be ambiguous by itself.
+//! Only a use whose type comes from a column or a cast gets a placeholder of its own. Any other
+//! use, such as `$1 + interval '1 day'`, may be ambiguous by itself.
 
 use std::collections::{HashMap, HashSet};
 
