@@ -148,21 +148,17 @@ async fn answer(
     // Copied, because holding a slice of the headers makes the connection allocate a new buffer.
     let is_unnamed = app.options.security.audit.is_some() && endpoint.operation.action().is_none();
     let description = is_unnamed.then(|| endpoint.describe(request.method(), request.uri().path()));
-    let addressee = Addressee::of(&app.service, endpoint.operation, request.headers());
     let (call, admitted) = admit(api, endpoint, put, &request);
     let session = call.session();
-    let mut response = match admitted.and_then(|it| addressee.check().map(|()| it)) {
-        Ok(occupied) => {
+    let mut response = match admitted {
+        Ok((occupied, addressee)) => {
             let mut response = match put {
                 Some(queue) => {
                     contained(pin!(messages::put_to(app, session, queue, request)), &span).await
                 }
                 None => {
-                    contained(
-                        Box::pin(routed(api, endpoint, session, request)).as_mut(),
-                        &span,
-                    )
-                    .await
+                    let mut route = Box::pin(routed(api, endpoint, session, request));
+                    contained(route.as_mut(), &span).await
                 }
             };
             addressee.identify_store(&app.service, &mut response);
@@ -298,7 +294,7 @@ fn admit(
     endpoint: Endpoint,
     put: Option<&QueueName>,
     request: &Request,
-) -> (Call, RouteResult<Option<Share>>) {
+) -> (Call, RouteResult<(Option<Share>, Addressee)>) {
     let (app, operation, path) = (&api.app, endpoint.operation, request.uri().path());
     let names = match put {
         Some(queue) => [Some(queue.as_str().into()), None],
@@ -318,9 +314,11 @@ fn admit(
                 !matches!(*request.method(), Method::GET | Method::HEAD) && is_api(path);
             credential(request.headers(), needs_csrf, app.security().is_secure())
         })?;
+        let addressee = Addressee::of(&app.service, operation, request.headers());
+        addressee.check()?;
         let lasts = api.connection.is_some() && operation.may_last();
         let occupied = lasts.then(|| app.connections.take_one(call.session().holder()));
-        Ok(occupied.transpose()?)
+        Ok((occupied.transpose()?, addressee))
     });
     (call, admitted)
 }

@@ -286,29 +286,7 @@ impl Progress {
         theirs: &ReceiverPosition,
     ) -> String {
         let (here, there) = (self.confirmed.number, theirs.last.number);
-        let fact = match cause {
-            StopCause::SenderRestored => {
-                "the sending queue manager's store was restored or repaired"
-            }
-            StopCause::ReceiverRestored => {
-                "the receiver's store was restored, recreated or repaired, and may lack messages \
-                 that it had accepted"
-            }
-            StopCause::OtherSender => {
-                "the receiver has already accepted messages from a different store that used \
-                 this queue manager's name. Either the local store is new, or two queue managers \
-                 have the same name"
-            }
-            StopCause::Gap => {
-                "the receiver is missing batches that it had confirmed: either the receiver runs \
-                 on an older copy of its data, or this queue manager was renamed"
-            }
-            _ => {
-                "the receiver has batches that this queue manager has no record of sending. \
-                 Either the local store is an older copy, or a second copy of the store is \
-                 running elsewhere"
-            }
-        };
+        let fact = mismatch_text(cause);
         let sent = "sent after the RECEIVED time that \"oncue channel list\" shows on the receiver";
         let lost = match here.saturating_sub(there) {
             0 => String::new(),
@@ -352,6 +330,31 @@ impl Progress {
              again.{earlier}{new_keys}{forwarded}{hint}",
             hint = reset_hint(peer.as_str())
         )
+    }
+}
+
+/// Returns why the two ends of a channel disagree, as a clause that follows "because".
+fn mismatch_text(cause: StopCause) -> &'static str {
+    match cause {
+        StopCause::SenderRestored => "the sending queue manager's store was restored or repaired",
+        StopCause::ReceiverRestored => {
+            "the receiver's store was restored, recreated or repaired, and may lack messages \
+                 that it had accepted"
+        }
+        StopCause::OtherSender => {
+            "the receiver has already accepted messages from a different store that used \
+                 this queue manager's name. Either the local store is new, or two queue managers \
+                 have the same name"
+        }
+        StopCause::Gap => {
+            "the receiver is missing batches that it had confirmed: either the receiver runs \
+                 on an older copy of its data, or this queue manager was renamed"
+        }
+        _ => {
+            "the receiver has batches that this queue manager has no record of sending. \
+                 Either the local store is an older copy, or a second copy of the store is \
+                 running elsewhere"
+        }
     }
 }
 
