@@ -107,6 +107,10 @@ pub(super) fn is_any(token: &str, words: &[&str]) -> bool {
     words.iter().any(|it| token.eq_ignore_ascii_case(it))
 }
 
+fn ends_value(token: &str) -> bool {
+    is_any(token, &["", ",", ")", ";"]) || is_any(token, &CLAUSE_ENDS)
+}
+
 impl<'a> Context<'a> {
     fn advance(&mut self, token: &'a str) {
         self.clause = match token {
@@ -138,7 +142,7 @@ impl<'a> Context<'a> {
     /// Returns the position of a parameter that is followed by the token `next`.
     fn position(&self, next: &str) -> Position {
         let [last, second, third] = self.last;
-        let ends_value = is_any(next, &["", ",", ")", ";"]) || is_any(next, &CLAUSE_ENDS);
+        let ends_value = ends_value(next);
         let starts_value = match self.clause {
             Clause::Row => is_any(last, &["(", ","]),
             Clause::Set => last == "=" && is_any(third, &["set", ","]),
@@ -216,6 +220,8 @@ pub(super) struct Use<'a> {
     pub(super) at: usize,
     pub(super) position: Position,
     pub(super) cast: Option<Cast<'a>>,
+    /// Whether the parameter is a whole item of a list that is compared, assigned or inserted.
+    pub(super) is_in_row: bool,
 }
 
 /// Returns the uses of the first `count` parameters among `tokens`.
@@ -227,11 +233,16 @@ pub(super) fn uses<'a>(tokens: &[&'a str], count: usize) -> Vec<Use<'a>> {
         if let Some(index) = index.filter(|it| *it < count) {
             let rest = &tokens[at + 1..];
             let next = rest.first().copied().unwrap_or_default();
+            let is_inserted = is_any(tokens[0], &["insert"])
+                && context.outer.is_empty()
+                && is_any(context.last[0], &["select", ","]);
+            let is_listed = is_inserted || context.starts_argument_of(&["=", "<", ">", "in"]);
             found.push(Use {
                 index,
                 at,
                 position: context.position(next),
                 cast: context.cast(rest),
+                is_in_row: is_listed && ends_value(next),
             });
         }
         context.advance(token);

@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::placeholder::{Position, Use, is_any, tokens, uses};
+use super::placeholder::{Position, is_any, tokens, uses};
 
 const COMPARISONS: [&str; 4] = ["=", "<", ">", "!"];
 
@@ -30,31 +30,43 @@ fn and_of<'a>(rest: &[&'a str]) -> Option<&'a str> {
     })
 }
 
-/// Returns the token with which `it` is compared, if it is a whole operand of a comparison or a
-/// bound of a `BETWEEN`. `ands` holds the address of the `AND` of each `BETWEEN`.
-fn compared_with<'a>(
-    tokens: &[&'a str],
-    it: &Use<'_>,
-    ands: &HashSet<*const u8>,
-) -> Option<&'a str> {
-    let (before, after) = (&tokens[..it.at], &tokens[it.at + 1..]);
-    let (last, next) = (*before.last()?, after.first().copied().unwrap_or_default());
-    let is_operand = |token: &&&str| !is_any(token, &COMPARISONS);
-    if is_any(last, &OPERATORS) || is_any(next, &OPERATORS) {
-        None
-    } else if is_any(last, &COMPARISONS) {
-        // A minus sign belongs to the operator `->` or `->>`.
-        before
-            .iter()
-            .rev()
-            .find(is_operand)
-            .copied()
-            .filter(|it| *it != "-")
-    } else if is_any(next, &COMPARISONS) {
-        after.iter().find(is_operand).copied()
+/// Returns whether the token at `at` is a whole operand of a comparison or a bound of a `BETWEEN`.
+/// `ands` holds the address of the `AND` of each `BETWEEN`.
+fn is_compared(tokens: &[&str], at: usize, ands: &HashSet<*const u8>) -> bool {
+    let back = |count: usize| at.checked_sub(count).map_or("", |it| tokens[it]);
+    let (last, next) = (back(1), tokens.get(at + 1).copied().unwrap_or_default());
+    let is_arrow = last == ">" && (back(2) == "-" || [back(3), back(2)] == ["-", ">"]);
+    !(is_arrow || is_any(last, &OPERATORS) || is_any(next, &OPERATORS))
+        && (is_any(last, &COMPARISONS)
+            || is_any(next, &COMPARISONS)
+            || is_any(last, &["between"])
+            || ands.contains(&last.as_ptr()))
+}
+
+/// Returns the name of the column with which `placeholder`, a slice of `sql`, is compared. Returns
+/// `None` if the other operand may be anything else.
+fn column_of<'a>(sql: &'a str, placeholder: &str) -> Option<&'a str> {
+    let start = offset(sql, placeholder);
+    let (before, after) = (
+        sql[..start].trim_end(),
+        sql[start + placeholder.len()..].trim_start(),
+    );
+    let is_operator = |it: char| matches!(it, '=' | '<' | '>' | '!');
+    let is_outside = |it: char| !it.is_alphanumeric() && !matches!(it, '_' | '.' | '"');
+    let name = if before.ends_with(is_operator) {
+        let operand = before.trim_end_matches(is_operator).trim_end();
+        operand.rsplit(is_outside).next()?
     } else {
-        (is_any(last, &["between"]) || ands.contains(&last.as_ptr())).then_some(last)
-    }
+        let operand = after.strip_prefix(is_operator)?;
+        let operand = operand.trim_start_matches(is_operator).trim_start();
+        operand.split(is_outside).next()?
+    };
+    (!name.is_empty() && name.matches('"').count() % 2 == 0).then_some(name)
+}
+
+/// Returns the position of `token`, which is a slice of `sql`.
+fn offset(sql: &str, token: &str) -> usize {
+    token.as_ptr().addr() - sql.as_ptr().addr()
 }
 
 /// Separates the uses of each `chosen` parameter of `sql`.
@@ -70,16 +82,16 @@ pub(super) fn separate(sql: &str, chosen: &[bool]) -> Separated {
         if !chosen[it.index] {
             continue;
         }
-        let mut placeholder = |key: &str| {
-            let key = (
-                it.index,
-                key.to_ascii_lowercase(),
-                if is_grouped { 0 } else { it.at },
-            );
-            let number = shared.entry(key).or_insert_with(|| {
+        // Uses with the same `key` are known to expect the same type.
+        let mut placeholder = |key: Option<String>| {
+            let mut add = || {
                 added.push(it.index);
                 chosen.len() + added.len()
-            });
+            };
+            let number = match key.filter(|_| is_grouped) {
+                Some(key) => *shared.entry((it.index, key)).or_insert_with(add),
+                None => add(),
+            };
             format!("${number}")
         };
         let after = &tokens[it.at + 1..];
@@ -89,19 +101,23 @@ pub(super) fn separate(sql: &str, chosen: &[bool]) -> Separated {
         let (keywords, bounds) = after.split_at(keywords.count());
         let is_whole = it.at > 0 && !is_any(tokens[it.at - 1], &OPERATORS);
         if let Some((cast, has_zone)) = it.cast {
-            edits.push((tokens[it.at], placeholder(&format!("::{cast} {has_zone}"))));
-        } else if it.position == Position::Assigned {
-            edits.push((tokens[it.at], placeholder(&it.at.to_string())));
+            edits.push((
+                tokens[it.at],
+                placeholder(Some(format!("::{cast} {has_zone}"))),
+            ));
+        } else if it.position == Position::Assigned || it.is_in_row {
+            edits.push((tokens[it.at], placeholder(None)));
         } else if is_whole
             && keywords.iter().any(|it| is_any(it, &["between"]))
             && let Some(and) = and_of(bounds)
         {
             // The server expands `$1 BETWEEN a AND b` to two uses.
-            edits.push((tokens[it.at], placeholder("lower bound") + " >="));
+            edits.push((tokens[it.at], placeholder(None) + " >="));
             edits.extend(keywords.iter().map(|it| (*it, String::new())));
-            edits.push((and, format!("AND {} <=", placeholder("upper bound"))));
-        } else if let Some(other) = compared_with(&tokens, &it, &ands) {
-            edits.push((tokens[it.at], placeholder(other)));
+            edits.push((and, format!("AND {} <=", placeholder(None))));
+        } else if is_compared(&tokens, it.at, &ands) {
+            let column = column_of(sql, tokens[it.at]).map(str::to_owned);
+            edits.push((tokens[it.at], placeholder(column)));
         }
     }
     let text = replaced(sql, edits);
@@ -114,7 +130,7 @@ fn replaced(sql: &str, mut edits: Vec<(&str, String)>) -> String {
     edits.dedup_by_key(|(token, _)| token.as_ptr());
     let (mut text, mut copied) = (String::new(), 0);
     for (token, replacement) in edits {
-        let start = token.as_ptr().addr() - sql.as_ptr().addr();
+        let start = offset(sql, token);
         text.extend([&sql[copied..start], " ", &replacement, " "]);
         copied = start + token.len();
     }
@@ -148,6 +164,19 @@ mod tests {
             (
                 "SELECT a > $1 GROUP BY a > $1",
                 "SELECT a > $3 GROUP BY a > $3",
+            ),
+            (
+                r#"DISTINCT "a" > $1, "b" < $1"#,
+                r#"DISTINCT "a" > $3 , "b" < $4"#,
+            ),
+            ("DISTINCT $1 < t.a, $1 < t.b", "DISTINCT $3 < t.a, $4 < t.b"),
+            (
+                "(a, b) < ($1, 0) OR a IN (b, $1)",
+                "(a, b) < ( $3 , 0) OR a IN (b, $4 )",
+            ),
+            (
+                "INSERT INTO t SELECT $1, f($1), $1",
+                "INSERT INTO t SELECT $3 , f($1), $4",
             ),
         ] {
             let separated = separate(sql, &[true, false]);
