@@ -34,18 +34,32 @@ fn an_unreachable_home_makes_the_channel_retry() {
     });
 }
 
+/// Makes `home` accept a loss, and asserts that the paused `sender` detects it after a restart.
+fn assert_detects_loss(mut sender: Site, mut home: Site) {
+    home.kill();
+    home.says("repair --accept-loss --data-dir data", 0, "");
+    home.restart(&[]);
+    sender.restart(&[]);
+    sender.says("resume", 0, "");
+    let stopped = sender.wait_for_channel(&home.name, "stopped");
+    assert_eq!(stopped["cause"], "receiver-restored");
+}
+
 #[test]
 fn a_paused_sender_detects_that_the_home_has_lost_a_forwarded_put() {
-    let (mut paris, mut berlin) = pair();
+    let (paris, berlin) = pair();
     paris.says("pause", 0, "");
     paris.put("orders", b"one");
-    berlin.kill();
-    berlin.says("repair --accept-loss --data-dir data", 0, "");
-    berlin.restart(&[]);
-    paris.restart(&[]);
-    paris.says("resume", 0, "");
-    let stopped = paris.wait_for_channel("berlin", "stopped");
-    assert_eq!(stopped["cause"], "receiver-restored");
+    assert_detects_loss(paris, berlin);
+}
+
+#[test]
+fn a_paused_sender_detects_that_the_new_home_has_lost_a_moved_queue() {
+    let (paris, berlin) = pair();
+    berlin.says("pause", 0, "");
+    berlin.put("orders", b"one");
+    berlin.says("queue move orders --to paris", 0, "stored at");
+    assert_detects_loss(berlin, paris);
 }
 
 #[test]

@@ -175,7 +175,7 @@ pub struct Progress {
     /// alarm.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checked_redrive: Option<Timestamp>,
-    /// The id of the receiver's store that has executed requests that clients made here.
+    /// The id of the receiver's store that has executed forwarded requests or received a queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forwarded_to: Option<u32>,
 }
@@ -319,8 +319,8 @@ impl Progress {
         };
         let forwarded = match self.forwarded_to.is_some_and(|it| it != theirs.origin) {
             true => {
-                " Requests that were forwarded after the receiver's backup are lost too, and are \
-                 not part of any batch. Repeat such a put with its ORIGINAL idempotency key."
+                " Requests and queues that were passed on after the receiver's backup are lost too, \
+                 and are in no batch. Repeat a forwarded put with its ORIGINAL idempotency key."
             }
             false => "",
         };

@@ -64,6 +64,7 @@ pub(crate) async fn call(
         TransferAnswer::Home(answer) => {
             if is_step {
                 channel.note_forwarding();
+                sender.ask_for_home().await;
             }
             Ok(answer)
         }

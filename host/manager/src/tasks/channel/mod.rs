@@ -202,6 +202,14 @@ impl<'a> Sender<'a> {
         }
     }
 
+    /// Does the same as [`Self::record_home`] for a queue's move, whose responses carry no id.
+    pub(crate) async fn ask_for_home(&self) {
+        let is_known = self.channel.status.lock().progress.forwarded_to.is_some();
+        if !is_known && let Ok(TransferAnswer::Stands(theirs)) = self.exchange(None).await {
+            self.record_home(theirs.origin).await;
+        }
+    }
+
     /// Returns whether `error` only shows that a channel with nothing to send has a token for
     /// forwarded requests alone. Such a token lacks the right `transfer`, which is no outage.
     fn only_forwards(&self, error: &LinkError) -> bool {
