@@ -57,6 +57,12 @@ def _would_change(value: object, cast: str) -> bool:
     return not math.isfinite(value) or abs(value - round(value)) > tolerance
 
 
+def _converts_values(kind: object) -> bool:
+    """Returns whether a type is a `TypeDecorator` that computes the value of a parameter."""
+    inherited = types.TypeDecorator.process_bind_param
+    return getattr(type(kind), "process_bind_param", inherited) is not inherited
+
+
 def _note_proxy(connection: Any, _record: object, proxy: object) -> None:
     """Lets a connection keep its proxy alive during a transaction. The hook `do_begin` would miss
     the statements of a raw cursor, which SQLAlchemy never sees."""
@@ -94,7 +100,8 @@ class _Compiler(base.PGCompiler):
         """Casts a parameter without changing its value. SQLAlchemy gives a parameter the type of
         the column next to it, which would round the rate in `price * rate` to the price's scale."""
         cast: str = super().render_bind_cast(type_, dbapi_type, "")
-        if cast.removesuffix("[]") in NARROWING_CASTS:
+        # A column rounds what such a type binds, so a comparison must round it too.
+        if cast.removesuffix("[]") in NARROWING_CASTS and not _converts_values(type_):
             return sqltext + MARK + cast
         return sqltext + LIMITED_TYPE.sub(_without_limit, cast)
 
