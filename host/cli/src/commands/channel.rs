@@ -25,9 +25,9 @@ const AFTER_RESTORE: [&str; 4] = [
      either sends them or moves them to the dead-letter queue",
     "after the reset: put the messages of lost batches again, except those that were already \
      handled. Use NEW idempotency keys, because a put with an old key can be skipped",
-    "a single HTTP or console put to a queue whose home is the receiver is forwarded directly, not \
-     in a batch, so the RECEIVED time does not apply to it. It is lost only if it followed the \
-     receiver's backup. Repeat it with its ORIGINAL idempotency key, which the receiver checks",
+    "a single HTTP or console put to a queue whose home is the receiver is in no batch, unless it \
+     named QUEUE@MANAGER. The RECEIVED time does not apply to it: it is lost only if it followed \
+     the receiver's backup. Repeat it with its ORIGINAL idempotency key, which the receiver checks",
 ];
 
 /// A warning for resetting a channel whose sender has gone back to an earlier state.

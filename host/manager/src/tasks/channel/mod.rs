@@ -7,6 +7,7 @@
 
 mod batches;
 mod doubtful;
+mod forwarding;
 mod operator;
 mod refusals;
 
@@ -177,6 +178,7 @@ impl<'a> Sender<'a> {
                 answer = Ok(TransferAnswer::Stands(sent));
             }
         } else if answer.as_ref().is_err_and(|it| self.only_forwards(it)) {
+            self.check_latest_home().await?;
             self.channel.status.lock().wants_check = false;
             self.recovered();
             return Ok(Break(()));
@@ -186,36 +188,6 @@ impl<'a> Sender<'a> {
         let answer = answer.map_err(|error| Failed::Fault(reason(&error)))?;
         self.handle_answer(answer, sent.is_some()).await?;
         Ok(Continue(()))
-    }
-
-    /// Stores `origin` as the id of the store that executes the forwarded requests, unless an id is
-    /// already stored. After a failure, the next request tries again.
-    pub(crate) async fn record_home(&self, origin: u32) {
-        if self.channel.status.lock().progress.forwarded_to.is_some() {
-            return;
-        }
-        let held = self.channel.held.lock().await;
-        let mut progress = self.channel.progress();
-        if progress.forwarded_to.is_none() {
-            progress.forwarded_to = Some(origin);
-            drop(self.save(progress, Unit::default(), &held).await);
-        }
-    }
-
-    /// Does the same as [`Self::record_home`] for a queue's move, whose responses carry no id.
-    pub(crate) async fn ask_for_home(&self) {
-        let is_known = self.channel.status.lock().progress.forwarded_to.is_some();
-        if !is_known && let Ok(TransferAnswer::Stands(theirs)) = self.exchange(None).await {
-            self.record_home(theirs.origin).await;
-        }
-    }
-
-    /// Returns whether `error` only shows that a channel with nothing to send has a token for
-    /// forwarded requests alone. Such a token lacks the right `transfer`, which is no outage.
-    fn only_forwards(&self, error: &LinkError) -> bool {
-        matches!(error, LinkError::Refused { code, .. } if code == Code::NotPermitted.as_str())
-            && self.shared.depth(&self.channel.queue) == 0
-            && self.channel.status.lock().forwarding.has_forwarded()
     }
 
     /// Sends one request and waits for its answer, within the channel's timeout.

@@ -62,10 +62,6 @@ impl Sender<'_> {
                 }
                 if let Some(theirs) = &stop.seen {
                     progress.accept(self.channel.origin(), theirs);
-                    // With any other cause, the loss of forwarded requests has not been reported.
-                    if stop.cause == StopCause::ReceiverRestored {
-                        progress.forwarded_to = progress.forwarded_to.and(Some(theirs.origin));
-                    }
                 } else if self.channel.awaits_reset()
                     && progress.confirmed.number == 0
                     && progress.in_doubt.is_none()
@@ -74,6 +70,12 @@ impl Sender<'_> {
                     // Its first batch is still preceded by one.
                     progress.origins = None;
                     self.channel.status.lock().wants_check = false;
+                }
+                // With any other cause, the loss of forwarded requests has not been reported.
+                if stop.cause == StopCause::ReceiverRestored {
+                    let latest = self.channel.status.lock().forwarding.latest_home.take();
+                    let current = stop.seen.map(|it| it.origin).or(latest);
+                    progress.forwarded_to = progress.forwarded_to.and(current);
                 }
                 let has_forwarded = progress.forwarded_to.is_some();
                 self.resume(&mut held, progress).await?;

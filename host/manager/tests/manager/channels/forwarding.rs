@@ -79,3 +79,22 @@ fn a_token_that_may_only_forward_requests_is_no_outage() {
     assert!(paris.request().is_none());
     assert_eq!(paris.channel().state, "idle");
 }
+
+#[test]
+fn a_token_that_may_only_forward_requests_still_detects_a_restore() {
+    let (mut paris, _home) = pair();
+    *paris.wire.limit.lock() = Some((0, "not-permitted"));
+    let forward = |site: &mut Site, origin| {
+        let reporter = site.rig.handle.homes().reporter_for(&berlin());
+        reporter.sending();
+        site.rig.drive(reporter.succeeded(origin));
+        site.rig.advance(31_000);
+        assert!(site.request().is_none());
+        site.channel().state
+    };
+    assert_eq!(forward(&mut paris, 1), "idle");
+    assert_eq!(forward(&mut paris, 2), "stopped");
+    assert_stopped(&mut paris, "receiver-restored", "ORIGINAL idempotency key");
+    paris.reset(Resend);
+    assert_eq!(forward(&mut paris, 2), "idle");
+}
