@@ -427,7 +427,8 @@ impl<'a> Arrivals<'a> {
         };
         // A channel may make a message persistent, so only the content is compared.
         if key.conflicts_with(digest, false) {
-            let refusal = RefusedUnit::of_key(&put.queue, &key.key, digest);
+            // The text becomes a dead letter's detail, whose readers must not learn the key.
+            let refusal = RefusedUnit::of_key(&put.queue, "(hidden)", digest);
             return Err(ApiError::from(CommitError::from(refusal)).into());
         }
         Err(Obstacle::Repeat(Repeat {
