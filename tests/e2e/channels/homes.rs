@@ -57,6 +57,7 @@ fn a_paused_sender_detects_that_the_home_has_lost_a_forwarded_put() {
 fn a_paused_sender_detects_that_the_new_home_has_lost_a_moved_queue() {
     let (paris, berlin) = pair();
     berlin.says("pause", 0, "");
+    paris.says("pause", 0, "");
     berlin.put("orders", b"one");
     berlin.says("queue move orders --to paris", 0, "stored at");
     assert_detects_loss(berlin, paris);

@@ -319,8 +319,9 @@ impl Progress {
         };
         let forwarded = match self.forwarded_to.is_some_and(|it| it != theirs.origin) {
             true => {
-                " Requests and queues that were passed on after the receiver's backup are lost too, \
-                 and are in no batch. Repeat a forwarded put with its ORIGINAL idempotency key."
+                " Requests and queues that were passed on after the receiver's backup are lost \
+                 too, and are in no batch. Repeat a forwarded put with its ORIGINAL idempotency \
+                 key."
             }
             false => "",
         };

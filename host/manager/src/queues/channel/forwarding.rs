@@ -12,8 +12,6 @@ pub(crate) struct Forwarding {
     /// Whether the channel has forwarded since the last comparison became due.
     needs_comparison: bool,
     next_comparison: Timestamp,
-    /// The id of the store that executed the latest forwarded request.
-    pub(crate) latest_home: Option<u32>,
 }
 
 impl Forwarding {

@@ -10,22 +10,56 @@ use crate::contract::link::LinkError;
 use crate::contract::transfer::TransferAnswer;
 
 impl Sender<'_> {
-    /// Stores `origin` as the id of the store that executes the forwarded requests, unless an id is
-    /// already stored. After a failure, the next request tries again.
+    /// Handles `origin`, the id of the store that has executed a forwarded request. The first id is
+    /// stored, and any other stops the channel. After a failure, the next request tries again.
     pub(crate) async fn record_home(&self, origin: u32) {
-        {
-            let mut status = self.channel.status.lock();
-            status.forwarding.latest_home = Some(origin);
-            if status.progress.forwarded_to.is_some() {
-                return;
-            }
+        let (known, has_fault) = {
+            let progress = &self.channel.status.lock().progress;
+            (progress.forwarded_to, progress.has_fault())
+        };
+        let saved = match known {
+            None => self.save_home(origin).await,
+            Some(known) if known != origin && !has_fault => self.stop_for_other_home(origin).await,
+            Some(_) => Ok(()),
+        };
+        if let Err(error) = saved {
+            let (channel, error) = (&self.channel.name, error.message);
+            tracing::debug!(%channel, error, "the id of the receiver's store was not recorded");
         }
+    }
+
+    async fn save_home(&self, origin: u32) -> Result<(), ApiError> {
         let held = self.channel.held.lock().await;
         let mut progress = self.channel.progress();
-        if progress.forwarded_to.is_none() {
-            progress.forwarded_to = Some(origin);
-            drop(self.save(progress, Unit::default(), &held).await);
+        if progress.forwarded_to.is_some() {
+            return Ok(());
         }
+        progress.forwarded_to = Some(origin);
+        self.save(progress, Unit::default(), &held).await
+    }
+
+    /// Stops the channel at once, because the store `origin` may be gone by the next comparison.
+    async fn stop_for_other_home(&self, origin: u32) -> Result<(), ApiError> {
+        // With the receiver's position, one reset is enough. The token may lack the right to ask.
+        let answer = self.exchange(None).await;
+        let mut held = self.channel.held.lock().await;
+        let progress = self.channel.progress();
+        if progress.has_fault() || progress.forwarded_to.is_none_or(|known| known == origin) {
+            return Ok(());
+        }
+        if let Ok(TransferAnswer::Stands(theirs)) = answer
+            && theirs.origin == origin
+        {
+            return self.compare(&mut held, &theirs).await.map(drop);
+        }
+        let detail = format!(
+            "because a forwarded request reached a store that was restored, recreated or repaired. \
+             Requests that only the other store has executed are lost. Repeat such a put with its \
+             ORIGINAL idempotency key.{hint}",
+            hint = reset_hint(self.channel.name.as_str())
+        );
+        let stop = Stop::new(StopCause::ReceiverRestored, detail, self.shared.now());
+        self.stop(&held, stop).await
     }
 
     /// Does the same as [`Self::record_home`] for a queue's move, whose responses carry no id.
@@ -42,25 +76,5 @@ impl Sender<'_> {
         matches!(error, LinkError::Refused { code, .. } if code == Code::NotPermitted.as_str())
             && self.shared.depth(&self.channel.queue) == 0
             && self.channel.status.lock().forwarding.has_forwarded()
-    }
-
-    /// Stops the channel if a forwarded request was executed by another store than the earlier
-    /// ones. This replaces the comparison for a channel whose token may not make one.
-    pub(super) async fn check_latest_home(&self) -> Result<(), ApiError> {
-        let held = self.channel.held.lock().await;
-        let progress = self.channel.progress();
-        let latest = self.channel.status.lock().forwarding.latest_home;
-        let ids = progress.forwarded_to.zip(latest);
-        if progress.stop.is_some() || ids.is_none_or(|(known, latest)| known == latest) {
-            return Ok(());
-        }
-        let detail = format!(
-            "because the receiver's store was restored, recreated or repaired. Requests that were \
-             forwarded after its backup are lost. Repeat such a put with its ORIGINAL idempotency \
-             key.{hint}",
-            hint = reset_hint(self.channel.name.as_str())
-        );
-        let stop = Stop::new(StopCause::ReceiverRestored, detail, self.shared.now());
-        self.stop(&held, stop).await
     }
 }

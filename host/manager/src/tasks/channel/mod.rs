@@ -178,7 +178,6 @@ impl<'a> Sender<'a> {
                 answer = Ok(TransferAnswer::Stands(sent));
             }
         } else if answer.as_ref().is_err_and(|it| self.only_forwards(it)) {
-            self.check_latest_home().await?;
             self.channel.status.lock().wants_check = false;
             self.recovered();
             return Ok(Break(()));

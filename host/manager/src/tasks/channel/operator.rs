@@ -73,8 +73,7 @@ impl Sender<'_> {
                 }
                 // With any other cause, the loss of forwarded requests has not been reported.
                 if stop.cause == StopCause::ReceiverRestored {
-                    let latest = self.channel.status.lock().forwarding.latest_home.take();
-                    let current = stop.seen.map(|it| it.origin).or(latest);
+                    let current = stop.seen.map(|it| it.origin);
                     progress.forwarded_to = progress.forwarded_to.and(current);
                 }
                 let has_forwarded = progress.forwarded_to.is_some();

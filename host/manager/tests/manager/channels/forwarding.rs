@@ -98,3 +98,18 @@ fn a_token_that_may_only_forward_requests_still_detects_a_restore() {
     paris.reset(Resend);
     assert_eq!(forward(&mut paris, 2), "idle");
 }
+
+#[test]
+fn a_response_from_another_store_stops_even_a_paused_channel() {
+    let (paris, mut home) = pair();
+    let (mut paris, mut spare) = (restarted_after_forwarding(paris, &home), restored(&home));
+    paris.rig.define("to.berlin", &[("trigger", "none")]);
+    let reporter = paris.rig.handle.homes().reporter_for(&berlin());
+    let origin = spare.rig.handle.homes().store_origin();
+    let response = async move { reporter.succeeded(origin).await };
+    paris.wire.tasks.lock().push(Box::pin(response));
+    paris.send_to(&mut spare);
+    let mut paris = paris.restart();
+    paris.send_to(&mut home);
+    assert_stopped(&mut paris, "receiver-restored", "ORIGINAL idempotency key");
+}
