@@ -279,7 +279,7 @@ fn each_use_of_a_timestamp_reads_the_same_value(scene: &Scene) {
     for (rest, is_refused) in [
         ("$1::timestamptz > $1::date", true),
         ("$1 BETWEEN zoned AND local", true),
-        ("DISTINCT $1 < t.zoned, $1 < t.local", true),
+        ("DISTINCT (SELECT 1 WHERE $1 < zoned AND $1 < local)", true),
         ("zoned < $1, (local, 1) < ($1, 0)", true),
         ("$1 NOT BETWEEN zoned AND zoned", false),
         ("zoned BETWEEN $1 AND $1 + interval '1 day'", false),

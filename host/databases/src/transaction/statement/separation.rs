@@ -4,7 +4,7 @@
 //! Only a use whose type comes from a column or a cast gets a placeholder of its own. Any other
 //! use, such as `$1 + interval '1 day'`, may be ambiguous by itself.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 use super::placeholder::{Position, is_any, tokens, uses};
 
@@ -43,30 +43,25 @@ fn is_compared(tokens: &[&str], at: usize, ands: &HashSet<*const u8>) -> bool {
             || ands.contains(&last.as_ptr()))
 }
 
-/// Returns the name of the column with which `placeholder`, a slice of `sql`, is compared. Returns
-/// `None` if the other operand may be anything else.
-fn column_of<'a>(sql: &'a str, placeholder: &str) -> Option<&'a str> {
-    let start = offset(sql, placeholder);
-    let (before, after) = (
-        sql[..start].trim_end(),
-        sql[start + placeholder.len()..].trim_start(),
-    );
-    let is_operator = |it: char| matches!(it, '=' | '<' | '>' | '!');
-    let is_outside = |it: char| !it.is_alphanumeric() && !matches!(it, '_' | '.' | '"');
-    let name = if before.ends_with(is_operator) {
-        let operand = before.trim_end_matches(is_operator).trim_end();
-        operand.rsplit(is_outside).next()?
-    } else {
-        let operand = after.strip_prefix(is_operator)?;
-        let operand = operand.trim_start_matches(is_operator).trim_start();
-        operand.split(is_outside).next()?
-    };
-    (!name.is_empty() && name.matches('"').count() % 2 == 0).then_some(name)
-}
-
-/// Returns the position of `token`, which is a slice of `sql`.
-fn offset(sql: &str, token: &str) -> usize {
-    token.as_ptr().addr() - sql.as_ptr().addr()
+/// Returns for each token whether it may be part of a grouped or distinct expression. The server
+/// requires the copies of such an expression to be identical.
+fn may_be_grouped(tokens: &[&str]) -> Vec<bool> {
+    let has_groups = tokens.iter().any(|it| is_any(it, &["group", "distinct"]));
+    let (mut is_inside, mut outer, mut last) = (false, Vec::new(), "");
+    let flags = tokens.iter().map(|&token| {
+        match token {
+            "(" => outer.push(is_inside),
+            ")" => is_inside = outer.pop().unwrap_or_default(),
+            _ if is_any(token, &["select", "group", "having", "order"]) => is_inside = has_groups,
+            _ if is_any(token, &["where", "on", "set"]) && !is_any(last, &["distinct"]) => {
+                is_inside = false;
+            }
+            _ => {}
+        }
+        last = token;
+        is_inside
+    });
+    flags.collect()
 }
 
 /// Separates the uses of each `chosen` parameter of `sql`.
@@ -75,24 +70,14 @@ pub(super) fn separate(sql: &str, chosen: &[bool]) -> Separated {
     let betweens = (0..tokens.len()).filter(|at| is_any(tokens[*at], &["between"]));
     let ands = betweens.filter_map(|at| Some(and_of(&tokens[at + 1..])?.as_ptr()));
     let ands = HashSet::from_iter(ands);
-    // The server requires the copies of a grouped expression to be identical.
-    let is_grouped = tokens.iter().any(|it| is_any(it, &["group", "distinct"]));
-    let (mut edits, mut added, mut shared) = (Vec::new(), Vec::new(), HashMap::new());
+    let (is_grouped, mut edits, mut added) = (may_be_grouped(&tokens), Vec::new(), Vec::new());
     for it in uses(&tokens, chosen.len()) {
-        if !chosen[it.index] {
+        if !chosen[it.index] || is_grouped[it.at] {
             continue;
         }
-        // Uses with the same `key` are known to expect the same type.
-        let mut placeholder = |key: Option<String>| {
-            let mut add = || {
-                added.push(it.index);
-                chosen.len() + added.len()
-            };
-            let number = match key.filter(|_| is_grouped) {
-                Some(key) => *shared.entry((it.index, key)).or_insert_with(add),
-                None => add(),
-            };
-            format!("${number}")
+        let mut placeholder = || {
+            added.push(it.index);
+            format!("${}", chosen.len() + added.len())
         };
         let after = &tokens[it.at + 1..];
         let keywords = after
@@ -100,24 +85,18 @@ pub(super) fn separate(sql: &str, chosen: &[bool]) -> Separated {
             .take_while(|it| is_any(it, &["not", "between", "symmetric"]));
         let (keywords, bounds) = after.split_at(keywords.count());
         let is_whole = it.at > 0 && !is_any(tokens[it.at - 1], &OPERATORS);
-        if let Some((cast, has_zone)) = it.cast {
-            edits.push((
-                tokens[it.at],
-                placeholder(Some(format!("::{cast} {has_zone}"))),
-            ));
-        } else if it.position == Position::Assigned || it.is_in_row {
-            edits.push((tokens[it.at], placeholder(None)));
+        if it.cast.is_some() || it.position == Position::Assigned || it.is_in_row {
+            edits.push((tokens[it.at], placeholder()));
         } else if is_whole
             && keywords.iter().any(|it| is_any(it, &["between"]))
             && let Some(and) = and_of(bounds)
         {
             // The server expands `$1 BETWEEN a AND b` to two uses.
-            edits.push((tokens[it.at], placeholder(None) + " >="));
+            edits.push((tokens[it.at], placeholder() + " >="));
             edits.extend(keywords.iter().map(|it| (*it, String::new())));
-            edits.push((and, format!("AND {} <=", placeholder(None))));
+            edits.push((and, format!("AND {} <=", placeholder())));
         } else if is_compared(&tokens, it.at, &ands) {
-            let column = column_of(sql, tokens[it.at]).map(str::to_owned);
-            edits.push((tokens[it.at], placeholder(column)));
+            edits.push((tokens[it.at], placeholder()));
         }
     }
     let text = replaced(sql, edits);
@@ -130,7 +109,7 @@ fn replaced(sql: &str, mut edits: Vec<(&str, String)>) -> String {
     edits.dedup_by_key(|(token, _)| token.as_ptr());
     let (mut text, mut copied) = (String::new(), 0);
     for (token, replacement) in edits {
-        let start = offset(sql, token);
+        let start = token.as_ptr().addr() - sql.as_ptr().addr();
         text.extend([&sql[copied..start], " ", &replacement, " "]);
         copied = start + token.len();
     }
@@ -162,14 +141,13 @@ mod tests {
                 "OR $3 >= (a AND b) AND $4 <= c",
             ),
             (
-                "SELECT a > $1 GROUP BY a > $1",
-                "SELECT a > $3 GROUP BY a > $3",
+                "SELECT a > $1 WHERE b > $1 GROUP BY a > $1",
+                "SELECT a > $1 WHERE b > $3 GROUP BY a > $1",
             ),
             (
-                r#"DISTINCT "a" > $1, "b" < $1"#,
-                r#"DISTINCT "a" > $3 , "b" < $4"#,
+                "WHERE a IN (SELECT DISTINCT a WHERE b < $1) OR b < $1",
+                "WHERE a IN (SELECT DISTINCT a WHERE b < $3 ) OR b < $4",
             ),
-            ("DISTINCT $1 < t.a, $1 < t.b", "DISTINCT $3 < t.a, $4 < t.b"),
             (
                 "(a, b) < ($1, 0) OR a IN (b, $1)",
                 "(a, b) < ( $3 , 0) OR a IN (b, $4 )",
