@@ -32,8 +32,11 @@ LIMITED_TYPE = re.compile(
 UNLIMITED_NAMES = {"BIT": '"bit"', "CHAR": "BPCHAR", "NCHAR": "BPCHAR"}
 # The casts that change only some values. A mark tells them from casts that the handler wrote.
 NARROWING_CASTS = ("::BIGINT", "::DATE", "::INTEGER", "::SMALLINT")
-MARK = "/*implied*/"
-MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?{re.escape(MARK)}(::[A-Z]+(?:\[\])?)")
+IMPLIED = "/*implied*/"
+# The mark for a value that a `TypeDecorator` may have computed, such as cents from a float.
+DECORATED = "/*decorated*/"
+MARKS = f"{re.escape(IMPLIED)}|{re.escape(DECORATED)}"
+MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?({MARKS})(::[A-Z]+(?:\[\])?)")
 
 
 def _without_limit(found: re.Match[str]) -> str:
@@ -41,11 +44,11 @@ def _without_limit(found: re.Match[str]) -> str:
     return f"::{UNLIMITED_NAMES.get(name, name)}"
 
 
-def _would_change(value: object, cast: str) -> bool:
+def _would_change(value: object, mark: str, cast: str) -> bool:
     """Returns whether one of the narrowing casts would drop a fraction or a time of day."""
     if cast.endswith("[]"):
         items = value if isinstance(value, (list, tuple)) else ()
-        return any(_would_change(it, cast.removesuffix("[]")) for it in items)
+        return any(_would_change(it, mark, cast.removesuffix("[]")) for it in items)
     if cast == "::DATE":
         return isinstance(value, datetime)
     if isinstance(value, Decimal):
@@ -54,13 +57,10 @@ def _would_change(value: object, cast: str) -> bool:
         return False
     # The error of a float such as 1.15 * 100 is no fraction, and the column has rounded it too.
     tolerance = min(4 * math.ulp(value), 1e-6)
+    if mark == DECORATED:
+        # The error of a difference is larger, but a small factor such as 1e-9 must not become 0.
+        tolerance = 1e-6 if abs(value) > 0.5 else 1e-12
     return not math.isfinite(value) or abs(value - round(value)) > tolerance
-
-
-def _converts_values(kind: object) -> bool:
-    """Returns whether a type is a `TypeDecorator` that computes the value of a parameter."""
-    inherited = types.TypeDecorator.process_bind_param
-    return getattr(type(kind), "process_bind_param", inherited) is not inherited
 
 
 def _note_proxy(connection: Any, _record: object, proxy: object) -> None:
@@ -89,8 +89,9 @@ class _Connection(sql.Connection):
         values = parameters if isinstance(parameters, Mapping) else {}
 
         def resolve(found: re.Match[str]) -> str:
-            placeholder, name, cast = found.groups("")
-            return placeholder if _would_change(values.get(name), cast) else placeholder + cast
+            placeholder, name, mark, cast = found.groups("")
+            is_lossy = _would_change(values.get(name), mark, cast)
+            return placeholder if is_lossy else placeholder + cast
 
         return super()._run(MARKED_CAST.sub(resolve, statement), parameters)
 
@@ -100,9 +101,9 @@ class _Compiler(base.PGCompiler):
         """Casts a parameter without changing its value. SQLAlchemy gives a parameter the type of
         the column next to it, which would round the rate in `price * rate` to the price's scale."""
         cast: str = super().render_bind_cast(type_, dbapi_type, "")
-        # A column rounds what such a type binds, so a comparison must round it too.
-        if cast.removesuffix("[]") in NARROWING_CASTS and not _converts_values(type_):
-            return sqltext + MARK + cast
+        if cast.removesuffix("[]") in NARROWING_CASTS:
+            mark = DECORATED if isinstance(type_, types.TypeDecorator) else IMPLIED
+            return sqltext + mark + cast
         return sqltext + LIMITED_TYPE.sub(_without_limit, cast)
 
 
