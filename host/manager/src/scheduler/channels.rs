@@ -214,8 +214,12 @@ impl ChannelTable {
             }
             let status = channel.status.lock();
             let latest = (status.progress.last_dead_letter).or(status.progress.last_repeat);
+            // A forwarded request can stop the channel without any change to its queue.
+            let has_fault = status.progress.has_fault();
             drop(status);
-            if latest.is_some() || cx.shared.channels.restored_redrive.time().is_some() {
+            if has_fault {
+                self.check_alarms(cx, queue, now);
+            } else if latest.is_some() || cx.shared.channels.restored_redrive.time().is_some() {
                 self.check_notices(cx, queue, now);
             }
         }

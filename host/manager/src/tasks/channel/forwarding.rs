@@ -1,6 +1,6 @@
 //! Detects a restore of the receiver after it has executed forwarded requests or received a queue.
 
-use oncue_core::channel::{Stop, StopCause, reset_hint};
+use oncue_core::channel::{Progress, Stop, StopCause, reset_hint};
 use oncue_core::code::Code;
 use oncue_core::unit_of_work::Unit;
 
@@ -58,8 +58,17 @@ impl Sender<'_> {
              ORIGINAL idempotency key.{hint}",
             hint = reset_hint(self.channel.name.as_str())
         );
-        let stop = Stop::new(StopCause::ReceiverRestored, detail, self.shared.now());
-        self.stop(&held, stop).await
+        // The reset cannot ask for the id, and must not leave the channel without one.
+        let progress = Progress {
+            stop: Some(Stop::new(
+                StopCause::ReceiverRestored,
+                detail,
+                self.shared.now(),
+            )),
+            forwarded_to: Some(origin),
+            ..progress
+        };
+        self.save(progress, Unit::default(), &held).await
     }
 
     /// Does the same as [`Self::record_home`] for a queue's move, whose responses carry no id.

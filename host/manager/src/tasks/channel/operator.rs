@@ -72,9 +72,11 @@ impl Sender<'_> {
                     self.channel.status.lock().wants_check = false;
                 }
                 // With any other cause, the loss of forwarded requests has not been reported.
-                if stop.cause == StopCause::ReceiverRestored {
-                    let current = stop.seen.map(|it| it.origin);
-                    progress.forwarded_to = progress.forwarded_to.and(current);
+                if let Some(theirs) = stop
+                    .seen
+                    .filter(|_| stop.cause == StopCause::ReceiverRestored)
+                {
+                    progress.forwarded_to = progress.forwarded_to.and(Some(theirs.origin));
                 }
                 let has_forwarded = progress.forwarded_to.is_some();
                 self.resume(&mut held, progress).await?;

@@ -96,7 +96,9 @@ fn a_token_that_may_only_forward_requests_still_detects_a_restore() {
     assert_eq!(forward(&mut paris, 2), "stopped");
     assert_stopped(&mut paris, "receiver-restored", "ORIGINAL idempotency key");
     paris.reset(Resend);
-    assert_eq!(forward(&mut paris, 2), "idle");
+    assert_eq!(forward(&mut paris, 3), "stopped");
+    paris.reset(Resend);
+    assert_eq!(forward(&mut paris, 3), "idle");
 }
 
 #[test]
@@ -109,6 +111,8 @@ fn a_response_from_another_store_stops_even_a_paused_channel() {
     let response = async move { reporter.succeeded(origin).await };
     paris.wire.tasks.lock().push(Box::pin(response));
     paris.send_to(&mut spare);
+    paris.rig.advance(1_000);
+    assert!(paris.rig.alarm("channel-stopped").is_some());
     let mut paris = paris.restart();
     paris.send_to(&mut home);
     assert_stopped(&mut paris, "receiver-restored", "ORIGINAL idempotency key");
