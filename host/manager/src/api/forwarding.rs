@@ -7,6 +7,7 @@ use std::sync::Arc;
 use oncue_core::names::ManagerName;
 
 use super::handle::Homes;
+use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
 use crate::queues::channel::Channel;
 use crate::tasks::channel::Sender;
@@ -26,9 +27,13 @@ impl ForwardReporter {
 
     /// Reports that the store with the id `origin` has executed a request. Await this before
     /// responding to the client, so that the channel can detect a restore that undoes the request.
-    pub async fn succeeded(&self, origin: u32) {
-        if let Some(channel) = &self.channel {
-            Sender::new(&self.shared, channel).record_home(origin).await;
+    ///
+    /// # Errors
+    /// Fails if a new id cannot be stored. The request must then not be acknowledged.
+    pub async fn succeeded(&self, origin: u32) -> Result<(), ApiError> {
+        match &self.channel {
+            Some(channel) => Sender::new(&self.shared, channel).record_home(origin).await,
+            None => Ok(()),
         }
     }
 

@@ -268,7 +268,14 @@ impl<'a> Forward<'a> {
                 .contains_key(crate::wire::header::REQUEST_ID)
         {
             if let Some(store) = store_of(answer.headers()) {
-                self.to.reporter.succeeded(store).await;
+                let recorded = self.to.reporter.succeeded(store).await;
+                recorded.map_err(|error| {
+                    self.unknown(format!(
+                        "its store is not the one that this host knows, and recording that failed: \
+                         {cause}",
+                        cause = error.message
+                    ))
+                })?;
             }
             *answer.headers_mut() = returned_headers(answer.headers());
             return Ok(answer);

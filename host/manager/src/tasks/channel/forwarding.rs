@@ -11,20 +11,16 @@ use crate::contract::transfer::TransferAnswer;
 
 impl Sender<'_> {
     /// Handles `origin`, the id of the store that has executed a forwarded request. The first id is
-    /// stored, and any other stops the channel. After a failure, the next request tries again.
-    pub(crate) async fn record_home(&self, origin: u32) {
+    /// stored, and any other stops the channel.
+    pub(crate) async fn record_home(&self, origin: u32) -> Result<(), ApiError> {
         let (known, has_fault) = {
             let progress = &self.channel.status.lock().progress;
             (progress.forwarded_to, progress.has_fault())
         };
-        let saved = match known {
+        match known {
             None => self.save_home(origin).await,
             Some(known) if known != origin && !has_fault => self.stop_for_other_home(origin).await,
             Some(_) => Ok(()),
-        };
-        if let Err(error) = saved {
-            let (channel, error) = (&self.channel.name, error.message);
-            tracing::debug!(%channel, error, "the id of the receiver's store was not recorded");
         }
     }
 
@@ -75,7 +71,8 @@ impl Sender<'_> {
     pub(crate) async fn ask_for_home(&self) {
         let is_known = self.channel.status.lock().progress.forwarded_to.is_some();
         if !is_known && let Ok(TransferAnswer::Stands(theirs)) = self.exchange(None).await {
-            self.record_home(theirs.origin).await;
+            // After a failure, the move's next step tries again.
+            drop(self.record_home(theirs.origin).await);
         }
     }
 

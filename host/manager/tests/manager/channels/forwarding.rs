@@ -1,6 +1,7 @@
 //! A channel that only carries forwarded requests still detects outages and restores.
 
 use oncue_manager::contract::channel::ResetChoice::Resend;
+use oncue_store::Store as _;
 
 use super::mismatches::{assert_stopped, restored};
 use super::{Site, berlin, pair};
@@ -23,7 +24,7 @@ fn a_forwarded_request_lets_the_channel_detect_a_later_restore() {
 fn restarted_after_forwarding(mut site: Site, home: &Site) -> Site {
     let reporter = site.rig.handle.homes().reporter_for(&berlin());
     let origin = home.rig.handle.homes().store_origin();
-    site.rig.drive(reporter.succeeded(origin));
+    site.rig.drive(reporter.succeeded(origin)).unwrap();
     site.restart()
 }
 
@@ -87,7 +88,7 @@ fn a_token_that_may_only_forward_requests_still_detects_a_restore() {
     let forward = |site: &mut Site, origin| {
         let reporter = site.rig.handle.homes().reporter_for(&berlin());
         reporter.sending();
-        site.rig.drive(reporter.succeeded(origin));
+        site.rig.drive(reporter.succeeded(origin)).unwrap();
         site.rig.advance(31_000);
         assert!(site.request().is_none());
         site.channel().state
@@ -108,7 +109,7 @@ fn a_response_from_another_store_stops_even_a_paused_channel() {
     paris.rig.define("to.berlin", &[("trigger", "none")]);
     let reporter = paris.rig.handle.homes().reporter_for(&berlin());
     let origin = spare.rig.handle.homes().store_origin();
-    let response = async move { reporter.succeeded(origin).await };
+    let response = async move { reporter.succeeded(origin).await.unwrap() };
     paris.wire.tasks.lock().push(Box::pin(response));
     paris.send_to(&mut spare);
     paris.rig.advance(1_000);
@@ -116,4 +117,19 @@ fn a_response_from_another_store_stops_even_a_paused_channel() {
     let mut paris = paris.restart();
     paris.send_to(&mut home);
     assert_stopped(&mut paris, "receiver-restored", "ORIGINAL idempotency key");
+}
+
+#[test]
+fn a_response_from_another_store_fails_if_the_stop_cannot_be_stored() {
+    let (paris, home) = pair();
+    let paris = restarted_after_forwarding(paris, &home);
+    *paris.wire.limit.lock() = Some((0, "not-permitted"));
+    let reporter = paris.rig.handle.homes().reporter_for(&berlin());
+    let known = home.rig.handle.homes().store_origin();
+    paris.store.close();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    assert!(runtime.block_on(reporter.succeeded(known)).is_ok());
+    assert!(runtime.block_on(reporter.succeeded(!known)).is_err());
 }
