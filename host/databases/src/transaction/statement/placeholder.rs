@@ -226,16 +226,16 @@ pub(super) struct Use<'a> {
 
 /// Returns the uses of the first `count` parameters among `tokens`.
 pub(super) fn uses<'a>(tokens: &[&'a str], count: usize) -> Vec<Use<'a>> {
-    let (mut found, mut context) = (Vec::new(), Context::default());
+    let (mut found, mut context, mut is_insert) = (Vec::new(), Context::default(), false);
     for (at, &token) in tokens.iter().enumerate() {
+        is_insert |= context.outer.is_empty() && is_any(token, &["insert"]);
         let number = token.strip_prefix('$').and_then(|it| it.parse().ok());
         let index = number.and_then(|it: usize| it.checked_sub(1));
         if let Some(index) = index.filter(|it| *it < count) {
             let rest = &tokens[at + 1..];
             let next = rest.first().copied().unwrap_or_default();
-            let is_inserted = is_any(tokens[0], &["insert"])
-                && context.outer.is_empty()
-                && is_any(context.last[0], &["select", ","]);
+            let is_inserted =
+                is_insert && context.outer.is_empty() && is_any(context.last[0], &["select", ","]);
             let is_listed = is_inserted || context.starts_argument_of(&["=", "<", ">", "in"]);
             found.push(Use {
                 index,

@@ -153,8 +153,8 @@ mod tests {
                 "(a, b) < ( $3 , 0) OR a IN (b, $4 )",
             ),
             (
-                "INSERT INTO t SELECT $1, f($1), $1",
-                "INSERT INTO t SELECT $3 , f($1), $4",
+                "WITH a AS (b) INSERT INTO t SELECT $1, f($1), $1",
+                "WITH a AS (b) INSERT INTO t SELECT $3 , f($1), $4",
             ),
         ] {
             let separated = separate(sql, &[true, false]);
