@@ -52,6 +52,9 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     if cast == "::DATE":
         return isinstance(value, datetime)
     if isinstance(value, Decimal):
+        # A quotient such as 100 / 3 is rounded to the precision of the context.
+        if mark == DECORATED and value.is_finite():
+            return abs(value - value.to_integral_value()) > abs(value).scaleb(-24)
         return value != value.to_integral_value()
     if not isinstance(value, float):
         return False
@@ -59,7 +62,7 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     tolerance = min(4 * math.ulp(value), 1e-6)
     if mark == DECORATED:
         # The error of a difference is larger, but a small factor such as 1e-9 must not become 0.
-        tolerance = 1e-6 if abs(value) > 0.5 else 1e-12
+        tolerance = min(max(4 * math.ulp(value), 1e-6), 0.1) if abs(value) > 0.5 else 5e-10
     return not math.isfinite(value) or abs(value - round(value)) > tolerance
 
 
