@@ -29,9 +29,14 @@ impl ForwardReporter {
     /// responding to the client, so that the channel can detect a restore that undoes the request.
     ///
     /// # Errors
-    /// Fails if a new id cannot be stored. The request must then not be acknowledged.
+    /// Fails if a new id cannot be stored. A put must then not be acknowledged.
     pub async fn succeeded(&self, origin: u32) -> Result<(), ApiError> {
-        match &self.channel {
+        // A channel that was deleted during the request must not overwrite its successor's state.
+        let is_current = |channel: &&Arc<Channel>| {
+            let current = self.shared.channels.get(&channel.name);
+            current.is_some_and(|it| Arc::ptr_eq(&it, channel))
+        };
+        match self.channel.as_ref().filter(is_current) {
             Some(channel) => Sender::new(&self.shared, channel).record_home(origin).await,
             None => Ok(()),
         }

@@ -269,13 +269,15 @@ impl<'a> Forward<'a> {
         {
             if let Some(store) = store_of(answer.headers()) {
                 let recorded = self.to.reporter.succeeded(store).await;
-                recorded.map_err(|error| {
-                    self.unknown(format!(
-                        "its store is not the one that this host knows, and recording that failed: \
-                         {cause}",
-                        cause = error.message
-                    ))
-                })?;
+                // Withholding the response to a get would only make its leases expire.
+                let is_put = self.parts.method == Method::POST
+                    && self.parts.uri.path().ends_with("/messages");
+                if let Err(error) = recorded
+                    && is_put
+                {
+                    let cause = error.message;
+                    return Err(self.unknown(format!("its store's id was not recorded: {cause}")));
+                }
             }
             *answer.headers_mut() = returned_headers(answer.headers());
             return Ok(answer);

@@ -13,14 +13,21 @@ impl Sender<'_> {
     /// Handles `origin`, the id of the store that has executed a forwarded request. The first id is
     /// stored, and any other stops the channel.
     pub(crate) async fn record_home(&self, origin: u32) -> Result<(), ApiError> {
-        let (known, has_fault) = {
+        let (known, cause) = {
             let progress = &self.channel.status.lock().progress;
-            (progress.forwarded_to, progress.has_fault())
+            let cause = progress.stop.as_ref().map(|stop| stop.cause);
+            (progress.forwarded_to, cause)
         };
-        match known {
-            None => self.save_home(origin).await,
-            Some(known) if known != origin && !has_fault => self.stop_for_other_home(origin).await,
-            Some(_) => Ok(()),
+        match (known, cause) {
+            (None, _) => self.save_home(origin).await,
+            (Some(known), _) if known == origin => Ok(()),
+            (_, Some(StopCause::ReceiverRestored)) => Ok(()),
+            (_, None | Some(StopCause::Operator)) => self.stop_for_other_home(origin).await,
+            // The stop cannot be replaced, because its own cause would be lost.
+            (_, Some(_)) => Err(ApiError::new(
+                Code::CommitUnknown,
+                "the store has changed while the channel is stopped for another cause",
+            )),
         }
     }
 

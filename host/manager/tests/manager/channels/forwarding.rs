@@ -133,3 +133,15 @@ fn a_response_from_another_store_fails_if_the_stop_cannot_be_stored() {
     assert!(runtime.block_on(reporter.succeeded(known)).is_ok());
     assert!(runtime.block_on(reporter.succeeded(!known)).is_err());
 }
+
+#[test]
+fn a_request_that_outlasts_its_channel_does_not_overwrite_the_next_one() {
+    let (mut paris, _home) = pair();
+    let handle = paris.rig.handle.clone();
+    let reporter = handle.homes().reporter_for(&berlin());
+    paris.rig.ask(handle.channels().delete(berlin())).unwrap();
+    super::define(&mut paris.rig, "berlin", &[super::URL]).unwrap();
+    paris.stop();
+    paris.rig.drive(reporter.succeeded(1)).unwrap();
+    assert_eq!(paris.restart().channel().state, "stopped");
+}
