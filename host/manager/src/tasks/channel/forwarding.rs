@@ -13,18 +13,21 @@ impl Sender<'_> {
     /// Handles `origin`, the id of the store that has executed a forwarded request. The first id is
     /// stored, and any other stops the channel.
     pub(crate) async fn record_home(&self, origin: u32) -> Result<(), ApiError> {
+        // Another request may store its id first, so the ids are compared afterwards.
+        if self.channel.status.lock().progress.forwarded_to.is_none() {
+            self.save_home(origin).await?;
+        }
         let (known, cause) = {
             let progress = &self.channel.status.lock().progress;
             let cause = progress.stop.as_ref().map(|stop| stop.cause);
             (progress.forwarded_to, cause)
         };
-        match (known, cause) {
-            (None, _) => self.save_home(origin).await,
-            (Some(known), _) if known == origin => Ok(()),
-            (_, Some(StopCause::ReceiverRestored)) => Ok(()),
-            (_, None | Some(StopCause::Operator)) => self.stop_for_other_home(origin).await,
+        match cause {
+            _ if known == Some(origin) => Ok(()),
+            Some(StopCause::ReceiverRestored) => Ok(()),
+            None | Some(StopCause::Operator) => self.stop_for_other_home(origin).await,
             // The stop cannot be replaced, because its own cause would be lost.
-            (_, Some(_)) => Err(ApiError::new(
+            Some(_) => Err(ApiError::new(
                 Code::CommitUnknown,
                 "the store has changed while the channel is stopped for another cause",
             )),
