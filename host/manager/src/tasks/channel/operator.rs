@@ -37,6 +37,9 @@ impl Sender<'_> {
                 )
                 .await?;
             }
+            // No comparison would find this mismatch again, so only a reset may end the stop.
+            (ChannelAction::Start, Some(stop))
+                if stop.cause == StopCause::ReceiverRestored && stop.seen.is_none() => {}
             (ChannelAction::Start, stop) => {
                 self.resume(&mut held, progress).await?;
                 let was_fault = stop.is_some_and(|stop| stop.cause != StopCause::Operator);

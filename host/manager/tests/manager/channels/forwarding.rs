@@ -95,6 +95,7 @@ fn a_token_that_may_only_forward_requests_still_detects_a_restore() {
     };
     assert_eq!(forward(&mut paris, 1), "idle");
     assert_eq!(forward(&mut paris, 2), "stopped");
+    paris.start();
     assert_stopped(&mut paris, "receiver-restored", "ORIGINAL idempotency key");
     paris.reset(Resend);
     assert_eq!(forward(&mut paris, 3), "stopped");
