@@ -34,11 +34,45 @@ fn an_unreachable_home_makes_the_channel_retry() {
     });
 }
 
+/// Gives the store of `site` a new id.
+fn accept_loss(site: &mut Site) {
+    site.kill();
+    site.says("repair --accept-loss --data-dir data", 0, "");
+    site.restart(&[]);
+}
+
+#[test]
+fn another_store_executes_no_forwarded_request_until_the_reset() {
+    let (paris, mut berlin) = pair();
+    paris.says("pause", 0, "");
+    paris.put("orders", b"one");
+    accept_loss(&mut berlin);
+    for _ in 0..2 {
+        let refusal = paris.post(MESSAGES, b"refused").expect(503).json();
+        assert_eq!(refusal["code"], "home-unreachable");
+        assert_eq!(paris.get("/v1/channels/berlin").json()["state"], "stopped");
+    }
+    paris.says("channel reset berlin --resend --yes", 0, "");
+    paris.put("orders", b"two");
+    assert_eq!(berlin.bodies("orders"), ["one", "two"]);
+}
+
+#[test]
+fn a_queue_does_not_move_to_another_store_than_the_channel_knows() {
+    let (mut paris, berlin) = pair();
+    paris.says("queue define orders.log", 0, "");
+    berlin.put("orders.log@paris", b"first");
+    crate::wait::until("the confirmation", || {
+        berlin.get("/v1/channels/paris").json()["last-batch"] == 1
+    });
+    accept_loss(&mut paris);
+    berlin.says("queue move orders --to paris", 5, "another store");
+    berlin.wait_for_channel("paris", "stopped");
+}
+
 /// Makes `home` accept a loss, and asserts that the paused `sender` detects it after a restart.
 fn assert_detects_loss(mut sender: Site, mut home: Site) {
-    home.kill();
-    home.says("repair --accept-loss --data-dir data", 0, "");
-    home.restart(&[]);
+    accept_loss(&mut home);
     sender.restart(&[]);
     sender.says("resume", 0, "");
     let stopped = sender.wait_for_channel(&home.name, "stopped");

@@ -286,6 +286,10 @@ impl Progress {
         theirs: &ReceiverPosition,
     ) -> String {
         let (here, there) = (self.confirmed.number, theirs.last.number);
+        let has_batches = here > 0 || there > 0 || self.in_doubt.is_some();
+        if cause == StopCause::ReceiverRestored && self.forwarded_to.is_some() && !has_batches {
+            return describe_other_home(peer);
+        }
         let fact = mismatch_text(cause);
         let sent = "sent after the RECEIVED time that \"oncue channel list\" shows on the receiver";
         let lost = match here.saturating_sub(there) {
@@ -320,8 +324,8 @@ impl Progress {
         let forwarded = match self.forwarded_to.is_some_and(|it| it != theirs.origin) {
             true => {
                 " Requests and queues that were passed on after the receiver's backup are lost \
-                 too, and are in no batch. Repeat a forwarded put with its ORIGINAL idempotency \
-                 key."
+                 too, and are in no batch. Forwarded requests are refused until the reset. Then \
+                 repeat a lost one with its ORIGINAL idempotency key."
             }
             false => "",
         };
@@ -332,6 +336,19 @@ impl Progress {
             hint = reset_hint(peer.as_str())
         )
     }
+}
+
+/// Explains to an operator that the channel `peer` leads to another store than the one that has
+/// executed its forwarded requests.
+#[must_use]
+pub fn describe_other_home(peer: &ManagerName) -> String {
+    format!(
+        "because the receiver's store was restored, recreated or repaired, or the channel's URL \
+         leads to a copy. Forwarded requests are refused. If the URL or the receiver's volume is \
+         wrong, correct it and start the channel. Otherwise, the receiver may have lost requests \
+         and queues that it had accepted. Run \"oncue channel reset {peer}\", then repeat each \
+         lost put with its ORIGINAL idempotency key"
+    )
 }
 
 /// Returns why the two ends of a channel disagree, as a clause that follows "because".

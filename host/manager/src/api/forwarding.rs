@@ -20,26 +20,42 @@ pub struct ForwardReporter {
 }
 
 impl ForwardReporter {
-    /// Reports that a request is about to be sent.
-    pub fn sending(&self) {
-        self.channel.iter().for_each(|it| it.note_forwarding());
+    /// Reports that a request is about to be sent. Returns the id of the only store that may
+    /// execute it, once that id is known.
+    #[must_use]
+    pub fn sending(&self) -> Option<u32> {
+        let channel = self.channel.as_ref()?;
+        channel.note_forwarding();
+        channel.forwarded_to()
     }
 
     /// Reports that the store with the id `origin` has executed a request. Await this before
     /// responding to the client, so that the channel can detect a restore that undoes the request.
     ///
     /// # Errors
-    /// Fails if a new id cannot be stored. A put must then not be acknowledged.
-    pub async fn succeeded(&self, origin: u32) -> Result<(), ApiError> {
-        // A channel that was deleted during the request must not overwrite its successor's state.
-        let is_current = |channel: &&Arc<Channel>| {
-            let current = self.shared.channels.get(&channel.name);
-            current.is_some_and(|it| Arc::ptr_eq(&it, channel))
-        };
-        match self.channel.as_ref().filter(is_current) {
-            Some(channel) => Sender::new(&self.shared, channel).record_home(origin).await,
+    /// Fails if the id cannot be stored or another is known. A put must then not be acknowledged.
+    pub async fn executed_by(&self, origin: u32) -> Result<(), ApiError> {
+        match self.sender() {
+            Some(sender) => sender.record_home(origin).await,
             None => Ok(()),
         }
+    }
+
+    /// Reports that the store with the id `origin` has refused a request that was meant for another
+    /// store. This stops the channel.
+    pub async fn refused_by(&self, origin: u32) {
+        if let Some(sender) = self.sender() {
+            // If the stop cannot be stored, the next request is refused too and tries again.
+            drop(sender.stop_for_other_home(origin).await);
+        }
+    }
+
+    /// Returns `None` if the channel was deleted during the request, because the request must not
+    /// overwrite the state of the channel's successor.
+    fn sender(&self) -> Option<Sender<'_>> {
+        let channel = self.channel.as_ref()?;
+        let current = self.shared.channels.get(&channel.name)?;
+        Arc::ptr_eq(&current, channel).then(|| Sender::new(&self.shared, channel))
     }
 
     /// Reports that the other manager could not be reached. The channel then tries to reach it,

@@ -292,6 +292,11 @@ impl Channel {
         }
     }
 
+    /// Returns the id of the only store that may execute the channel's forwarded requests.
+    pub(crate) fn forwarded_to(&self) -> Option<u32> {
+        self.status.lock().progress.forwarded_to
+    }
+
     pub(crate) fn attributes(&self) -> ChannelAttributes {
         self.status.lock().definition.resolve()
     }

@@ -26,7 +26,7 @@ use oncue_net::client::{Peer, Peers};
 use oncue_service::{Home, HomeLink, NEEDS_OBSERVE};
 use serde::Deserialize;
 
-use super::addressee::{TO, store_of};
+use super::addressee::{STORE, TO, store_of};
 use crate::error::Problem;
 use crate::reply::{RouteResult, protect};
 use crate::watched::Watched;
@@ -171,7 +171,9 @@ impl<'a> Forward<'a> {
     pub(super) async fn send(mut self, body: &Bytes, wait: Millis) -> RouteResult<Response> {
         self.add_hop()?;
         let channel = self.to.channel.as_ref().map_err(|why| self.not_done(why))?;
-        self.to.reporter.sending();
+        if let Some(store) = self.to.reporter.sending() {
+            self.headers.insert(STORE, HeaderValue::from(store));
+        }
         let peers = self.peers.ok_or_else(|| {
             self.not_done(
                 "the forwarding host was started without support for connections to other queue \
@@ -268,7 +270,7 @@ impl<'a> Forward<'a> {
                 .contains_key(crate::wire::header::REQUEST_ID)
         {
             if let Some(store) = store_of(answer.headers()) {
-                let recorded = self.to.reporter.succeeded(store).await;
+                let recorded = self.to.reporter.executed_by(store).await;
                 // Withholding the response to a get would only make its leases expire.
                 let is_put = self.parts.method == Method::POST
                     && self.parts.uri.path().ends_with("/messages");
@@ -294,7 +296,7 @@ impl<'a> Forward<'a> {
             .await
             .unwrap_or_default();
         Err(match serde_json::from_slice(&body) {
-            Ok(refusal) => self.translate(refusal),
+            Ok(refusal) => self.translate(refusal).await,
             Err(_) => self.unknown(format!(
                 "it, or a proxy in front of it, returned status {status}"
             )),
@@ -303,13 +305,22 @@ impl<'a> Forward<'a> {
 
     /// Converts an error from the remote queue manager that stores the queue into the error for
     /// this host's client.
-    fn translate(&self, refusal: Refusal) -> Problem {
+    async fn translate(&self, refusal: Refusal) -> Problem {
         let Refusal {
             code,
             detail,
             faults,
         } = refusal;
         let (queue, home) = (&self.to.queue, &self.to.manager);
+        if let Some(fault) = faults.iter().find(|it| it.path == STORE.as_str())
+            && let Ok(store) = fault.message.parse()
+        {
+            self.to.reporter.refused_by(store).await;
+            return self.not_done(format!(
+                "its store is not the one that executed earlier requests; see \"oncue channel \
+                 show {home}\""
+            ));
+        }
         match code {
             _ if faults.iter().any(|it| it.path == REPEAT_ONLY) => Problem::new(
                 Code::CommitUnknown,

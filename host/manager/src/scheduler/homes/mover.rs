@@ -57,6 +57,9 @@ pub(crate) async fn call(
     }
     let is_step = matches!(request, HomeRequest::Step(..));
     let sender = Sender::new(shared, &channel);
+    if matches!(request, HomeRequest::Check(..)) {
+        sender.check_receiver().await?;
+    }
     match sender.request(None, Some(request)).await? {
         TransferAnswer::Home(HomeAnswer::Refused(why)) => Err(format!(
             "queue manager \"{to}\" refused. At \"{to}\", {why}"

@@ -1,6 +1,7 @@
-//! Detects a restore of the receiver after it has executed forwarded requests or received a queue.
+//! Keeps forwarded requests and queue moves to one store of the receiver, until an operator accepts
+//! another by resetting the channel.
 
-use oncue_core::channel::{Progress, Stop, StopCause, reset_hint};
+use oncue_core::channel::{Finding, Stop, StopCause, describe_other_home};
 use oncue_core::code::Code;
 use oncue_core::unit_of_work::Unit;
 
@@ -11,27 +12,18 @@ use crate::contract::transfer::TransferAnswer;
 
 impl Sender<'_> {
     /// Handles `origin`, the id of the store that has executed a forwarded request. The first id is
-    /// stored, and any other stops the channel.
+    /// stored, and any other is an error.
     pub(crate) async fn record_home(&self, origin: u32) -> Result<(), ApiError> {
         // Another request may store its id first, so the ids are compared afterwards.
-        if self.channel.status.lock().progress.forwarded_to.is_none() {
+        if self.channel.forwarded_to().is_none() {
             self.save_home(origin).await?;
         }
-        let (known, cause) = {
-            let progress = &self.channel.status.lock().progress;
-            let cause = progress.stop.as_ref().map(|stop| stop.cause);
-            (progress.forwarded_to, cause)
-        };
-        match cause {
-            _ if known == Some(origin) => Ok(()),
-            Some(StopCause::ReceiverRestored) => Ok(()),
-            None | Some(StopCause::Operator) => self.stop_for_other_home(origin).await,
-            // The stop cannot be replaced, because its own cause would be lost.
-            Some(_) => Err(ApiError::new(
-                Code::CommitUnknown,
-                "the store has changed while the channel is stopped for another cause",
-            )),
+        if self.channel.forwarded_to() == Some(origin) {
+            return Ok(());
         }
+        self.stop_for_other_home(origin).await?;
+        let text = "another store has executed earlier requests";
+        Err(ApiError::new(Code::CommitUnknown, text))
     }
 
     async fn save_home(&self, origin: u32) -> Result<(), ApiError> {
@@ -44,13 +36,20 @@ impl Sender<'_> {
         self.save(progress, Unit::default(), &held).await
     }
 
-    /// Stops the channel at once, because the store `origin` may be gone by the next comparison.
-    async fn stop_for_other_home(&self, origin: u32) -> Result<(), ApiError> {
+    /// Stops the channel if `origin` is not the store that has executed its forwarded requests. An
+    /// existing stop is kept, and the next request after it ends finds the mismatch again.
+    pub(crate) async fn stop_for_other_home(&self, origin: u32) -> Result<(), ApiError> {
+        let must_stop = || {
+            let progress = &self.channel.status.lock().progress;
+            progress.stop.is_none() && progress.forwarded_to.is_some_and(|it| it != origin)
+        };
+        if !must_stop() {
+            return Ok(());
+        }
         // With the receiver's position, one reset is enough. The token may lack the right to ask.
         let answer = self.exchange(None).await;
         let mut held = self.channel.held.lock().await;
-        let progress = self.channel.progress();
-        if progress.has_fault() || progress.forwarded_to.is_none_or(|known| known == origin) {
+        if !must_stop() {
             return Ok(());
         }
         if let Ok(TransferAnswer::Stands(theirs)) = answer
@@ -58,32 +57,45 @@ impl Sender<'_> {
         {
             return self.compare(&mut held, &theirs).await.map(drop);
         }
-        let detail = format!(
-            "because a forwarded request reached a store that was restored, recreated or repaired. \
-             Requests that only the other store has executed are lost. Repeat such a put with its \
-             ORIGINAL idempotency key.{hint}",
-            hint = reset_hint(self.channel.name.as_str())
-        );
-        // The reset cannot ask for the id, and must not leave the channel without one.
-        let progress = Progress {
-            stop: Some(Stop::new(
-                StopCause::ReceiverRestored,
-                detail,
-                self.shared.now(),
-            )),
-            forwarded_to: Some(origin),
-            ..progress
-        };
-        self.save(progress, Unit::default(), &held).await
+        let detail = describe_other_home(&self.channel.name);
+        let stop = Stop::new(StopCause::ReceiverRestored, detail, self.shared.now());
+        self.stop(&held, stop).await
     }
 
     /// Does the same as [`Self::record_home`] for a queue's move, whose responses carry no id.
     pub(crate) async fn ask_for_home(&self) {
-        let is_known = self.channel.status.lock().progress.forwarded_to.is_some();
-        if !is_known && let Ok(TransferAnswer::Stands(theirs)) = self.exchange(None).await {
+        if self.channel.forwarded_to().is_none()
+            && let Ok(TransferAnswer::Stands(theirs)) = self.exchange(None).await
+        {
             // After a failure, the move's next step tries again.
             drop(self.record_home(theirs.origin).await);
         }
+    }
+
+    /// Fails, and stops the channel, if the receiver's store is not the one that the channel knows.
+    /// Call this before a move, because an idle channel has not noticed a restore.
+    pub(crate) async fn check_receiver(&self) -> Result<(), String> {
+        let progress = self.channel.progress();
+        if progress.forwarded_to.is_none() && progress.origins.is_none() {
+            return Ok(());
+        }
+        let TransferAnswer::Stands(theirs) = self.exchange(None).await? else {
+            return Ok(());
+        };
+        let mut held = self.channel.held.lock().await;
+        let progress = self.channel.progress();
+        let finding = progress.judge(self.channel.origin(), &theirs);
+        if finding != Finding::Mismatch(StopCause::ReceiverRestored) {
+            return Ok(());
+        }
+        if progress.stop.is_none() {
+            (self.compare(&mut held, &theirs).await).map_err(|error| error.message)?;
+        }
+        let name = &self.channel.name;
+        Err(format!(
+            "channel \"{name}\" is stopped, because it leads to another store than before; see \
+             \"oncue channel show {name}\""
+        ))
     }
 
     /// Returns whether `error` only shows that a channel with nothing to send has a token for

@@ -37,9 +37,6 @@ impl Sender<'_> {
                 )
                 .await?;
             }
-            // No comparison would find this mismatch again, so only a reset may end the stop.
-            (ChannelAction::Start, Some(stop))
-                if stop.cause == StopCause::ReceiverRestored && stop.seen.is_none() => {}
             (ChannelAction::Start, stop) => {
                 self.resume(&mut held, progress).await?;
                 let was_fault = stop.is_some_and(|stop| stop.cause != StopCause::Operator);
@@ -75,11 +72,9 @@ impl Sender<'_> {
                     self.channel.status.lock().wants_check = false;
                 }
                 // With any other cause, the loss of forwarded requests has not been reported.
-                if let Some(theirs) = stop
-                    .seen
-                    .filter(|_| stop.cause == StopCause::ReceiverRestored)
-                {
-                    progress.forwarded_to = progress.forwarded_to.and(Some(theirs.origin));
+                if stop.cause == StopCause::ReceiverRestored {
+                    let seen = stop.seen.map(|theirs| theirs.origin);
+                    progress.forwarded_to = progress.forwarded_to.and(seen);
                 }
                 let has_forwarded = progress.forwarded_to.is_some();
                 self.resume(&mut held, progress).await?;

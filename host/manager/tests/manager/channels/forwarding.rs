@@ -9,11 +9,11 @@ use super::{Site, berlin, pair};
 #[test]
 fn a_forwarded_request_lets_the_channel_detect_a_later_restore() {
     let (mut paris, mut home) = pair();
-    paris.rig.handle.homes().reporter_for(&berlin()).sending();
+    _ = paris.rig.handle.homes().reporter_for(&berlin()).sending();
     paris.rig.advance(1_000);
     paris.send_to(&mut home);
     let mut home = restored(&home);
-    paris.rig.handle.homes().reporter_for(&berlin()).sending();
+    _ = paris.rig.handle.homes().reporter_for(&berlin()).sending();
     paris.rig.advance(31_000);
     paris.send_to(&mut home);
     assert_stopped(&mut paris, "receiver-restored", "store was restored");
@@ -24,7 +24,7 @@ fn a_forwarded_request_lets_the_channel_detect_a_later_restore() {
 fn restarted_after_forwarding(mut site: Site, home: &Site) -> Site {
     let reporter = site.rig.handle.homes().reporter_for(&berlin());
     let origin = home.rig.handle.homes().store_origin();
-    site.rig.drive(reporter.succeeded(origin)).unwrap();
+    site.rig.drive(reporter.executed_by(origin)).unwrap();
     site.restart()
 }
 
@@ -75,7 +75,7 @@ fn a_failed_forward_raises_an_alarm_until_the_home_responds() {
 fn a_token_that_may_only_forward_requests_is_no_outage() {
     let (mut paris, _home) = pair();
     *paris.wire.limit.lock() = Some((0, "not-permitted"));
-    paris.rig.handle.homes().reporter_for(&berlin()).sending();
+    _ = paris.rig.handle.homes().reporter_for(&berlin()).sending();
     paris.rig.advance(1_000);
     assert!(paris.request().is_none());
     assert_eq!(paris.channel().state, "idle");
@@ -87,20 +87,35 @@ fn a_token_that_may_only_forward_requests_still_detects_a_restore() {
     *paris.wire.limit.lock() = Some((0, "not-permitted"));
     let forward = |site: &mut Site, origin| {
         let reporter = site.rig.handle.homes().reporter_for(&berlin());
-        reporter.sending();
-        site.rig.drive(reporter.succeeded(origin)).unwrap();
+        match reporter.sending() {
+            Some(known) if known != origin => site.rig.drive(reporter.refused_by(origin)),
+            _ => site.rig.drive(reporter.executed_by(origin)).unwrap(),
+        }
         site.rig.advance(31_000);
         assert!(site.request().is_none());
         site.channel().state
     };
     assert_eq!(forward(&mut paris, 1), "idle");
     assert_eq!(forward(&mut paris, 2), "stopped");
-    paris.start();
     assert_stopped(&mut paris, "receiver-restored", "ORIGINAL idempotency key");
-    paris.reset(Resend);
-    assert_eq!(forward(&mut paris, 3), "stopped");
+    paris.start();
+    assert_eq!(forward(&mut paris, 1), "idle");
+    assert_eq!(forward(&mut paris, 2), "stopped");
     paris.reset(Resend);
     assert_eq!(forward(&mut paris, 3), "idle");
+    assert_eq!(forward(&mut paris, 1), "stopped");
+}
+
+#[test]
+fn another_store_does_not_replace_the_stop_of_an_operator() {
+    let (paris, home) = pair();
+    let mut paris = restarted_after_forwarding(paris, &home);
+    paris.stop();
+    let reporter = paris.rig.handle.homes().reporter_for(&berlin());
+    let known = home.rig.handle.homes().store_origin();
+    assert!(paris.rig.drive(reporter.executed_by(!known)).is_err());
+    assert_eq!(paris.channel().cause.unwrap().as_str(), "operator");
+    assert_eq!(reporter.sending(), Some(known));
 }
 
 #[test]
@@ -110,7 +125,7 @@ fn a_response_from_another_store_stops_even_a_paused_channel() {
     paris.rig.define("to.berlin", &[("trigger", "none")]);
     let reporter = paris.rig.handle.homes().reporter_for(&berlin());
     let origin = spare.rig.handle.homes().store_origin();
-    let response = async move { reporter.succeeded(origin).await.unwrap() };
+    let response = async move { reporter.refused_by(origin).await };
     paris.wire.tasks.lock().push(Box::pin(response));
     paris.send_to(&mut spare);
     paris.rig.advance(1_000);
@@ -121,18 +136,14 @@ fn a_response_from_another_store_stops_even_a_paused_channel() {
 }
 
 #[test]
-fn a_response_from_another_store_fails_if_the_stop_cannot_be_stored() {
-    let (paris, home) = pair();
-    let paris = restarted_after_forwarding(paris, &home);
-    *paris.wire.limit.lock() = Some((0, "not-permitted"));
+fn the_first_response_fails_if_the_id_of_its_store_cannot_be_stored() {
+    let (paris, _home) = pair();
     let reporter = paris.rig.handle.homes().reporter_for(&berlin());
-    let known = home.rig.handle.homes().store_origin();
     paris.store.close();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .unwrap();
-    assert!(runtime.block_on(reporter.succeeded(known)).is_ok());
-    assert!(runtime.block_on(reporter.succeeded(!known)).is_err());
+    assert!(runtime.block_on(reporter.executed_by(1)).is_err());
 }
 
 #[test]
@@ -143,6 +154,6 @@ fn a_request_that_outlasts_its_channel_does_not_overwrite_the_next_one() {
     paris.rig.ask(handle.channels().delete(berlin())).unwrap();
     super::define(&mut paris.rig, "berlin", &[super::URL]).unwrap();
     paris.stop();
-    paris.rig.drive(reporter.succeeded(1)).unwrap();
+    paris.rig.drive(reporter.executed_by(1)).unwrap();
     assert_eq!(paris.restart().channel().state, "stopped");
 }
