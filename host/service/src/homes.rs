@@ -10,7 +10,7 @@ use oncue_core::definition::ChannelAttributes;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{LeaseToken, PutAnswer};
 use oncue_manager::ApiError;
-use oncue_manager::api::{ForwardReporter, Repeatable};
+use oncue_manager::api::{ForwardKind, ForwardReporter, Repeatable};
 use oncue_manager::contract::port::PutRequest;
 
 use crate::error::Result;
@@ -94,7 +94,7 @@ impl Session {
             return self.route_locally(operation, queue).map(|()| None);
         }
         self.authorize(operation, Subject::OnQueue(queue))?;
-        let Some(home) = self.home_of(queue) else {
+        let Some(mut home) = self.home_of(queue) else {
             return Ok(None);
         };
         let handle = self.handle();
@@ -112,6 +112,9 @@ impl Session {
                 return Ok(None);
             }
             self.require(Right::Get, queue)?;
+        }
+        if operation.effect() == Effect::Get {
+            home.reporter.track(queue, ForwardKind::Get);
         }
         Ok(Some(home))
     }
@@ -170,6 +173,9 @@ impl Session {
         }
         // A put that is disabled here is refused here, unless it may be a retry.
         home.is_repeat_only = !own.put;
+        if own.put {
+            home.reporter.track(queue, ForwardKind::Put);
+        }
         Ok((own.put || has_key).then_some(home))
     }
 

@@ -320,6 +320,11 @@ alarms! {
          for duplicates, which have new ids. Keep checking until every restored message has been \
          handled here and every schedule has caught up. Then clear this alarm by stopping the \
          channel and resetting it with --resend, or wait seven days";
+    /// Puts or gets that this manager forwards to a queue's home have kept failing for a minute.
+    ForwardingFailing = "forwarding-failing",
+        "check that the channel to the queue's home has the right URL, that its token may put to \
+         and get from queue {name} there, and that the queue is defined there. This alarm clears \
+         when such a request succeeds, or an hour after the last failure";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -393,6 +398,7 @@ impl Alarm {
             | Self::RolloutStalled
             | Self::RequestInDoubt
             | Self::ChannelDuplicates
+            | Self::ForwardingFailing
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

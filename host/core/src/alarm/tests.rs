@@ -136,6 +136,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "rollout-stalled",
             "request-in-doubt",
             "channel-duplicates",
+            "forwarding-failing",
         ]
     );
     for alarm in Alarm::ALL {

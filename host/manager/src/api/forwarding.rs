@@ -4,22 +4,45 @@
 use std::fmt;
 use std::sync::Arc;
 
-use oncue_core::names::ManagerName;
+use oncue_core::names::{ManagerName, QueueName};
 
 use super::handle::Homes;
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
 use crate::queues::channel::Channel;
+pub use crate::queues::forward_failures::ForwardKind;
 use crate::tasks::channel::Sender;
 
-/// Reports forwarded requests to their channel. Does nothing if the channel is not defined.
+/// Reports a forwarded request to its channel, if that is defined, and to its queue's alarm.
 #[derive(Clone)]
 pub struct ForwardReporter {
     shared: Arc<ManagerState>,
+    home: ManagerName,
     channel: Option<Arc<Channel>>,
+    request: Option<(QueueName, ForwardKind)>,
 }
 
 impl ForwardReporter {
+    /// Makes the request's result count for the alarm `forwarding-failing` of `queue`.
+    pub fn track(&mut self, queue: &QueueName, kind: ForwardKind) {
+        self.request = Some((queue.clone(), kind));
+    }
+
+    /// Reports that the request has succeeded.
+    pub fn succeeded(&self) {
+        if let Some(request) = &self.request {
+            self.shared.homes.forward_failures.clear(request);
+        }
+    }
+
+    /// Reports that the request has failed for a `cause` that the client cannot fix.
+    pub fn failed(&self, cause: &str) {
+        if let Some(request) = &self.request {
+            let failures = &self.shared.homes.forward_failures;
+            failures.record(request, &self.home, cause, self.shared.now());
+        }
+    }
+
     /// Reports that a request is about to be sent. Returns the id of the only store that may
     /// execute it, once that id is known.
     #[must_use]
@@ -58,9 +81,10 @@ impl ForwardReporter {
         Arc::ptr_eq(&current, channel).then(|| Sender::new(&self.shared, channel))
     }
 
-    /// Reports that the other manager could not be reached. The channel then tries to reach it,
-    /// and raises `channel-retrying` if that keeps failing.
-    pub fn failed(&self) {
+    /// Reports that the request has failed because the other manager could not be reached. The
+    /// channel then tries to reach it, and raises `channel-retrying` if that keeps failing.
+    pub fn unreachable(&self, cause: &str) {
+        self.failed(cause);
         if let Some(channel) = &self.channel {
             let mut status = channel.status.lock();
             (status.is_in_step, status.wants_check) = (false, true);
@@ -86,7 +110,9 @@ impl Homes<'_> {
     pub fn reporter_for(self, manager: &ManagerName) -> ForwardReporter {
         ForwardReporter {
             shared: Arc::clone(self.shared),
+            home: manager.clone(),
             channel: self.shared.channels.get(manager),
+            request: None,
         }
     }
 }

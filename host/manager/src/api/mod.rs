@@ -63,7 +63,7 @@ pub use dead_letters::{
 };
 pub use exchanges::Impact;
 pub use failures::Failure;
-pub use forwarding::ForwardReporter;
+pub use forwarding::{ForwardKind, ForwardReporter};
 pub use handle::{
     Alarms, Backups, Channels, Consumers, Databases, DeadLetters, Declared, Exchanges, Handle,
     Homes, Leases, Messages, Metrics, Plugins, Processes, Queues, State, Targets, Tasks, Workers,

@@ -48,6 +48,7 @@ pub(crate) struct Homes {
     pub(crate) unconfirmed: RwLock<BTreeSet<QueueName>>,
     /// Notified when a move changes phase or ends.
     pub(crate) changed: Notify,
+    pub(crate) forward_failures: super::forward_failures::ForwardFailures,
 }
 
 impl Homes {

@@ -18,6 +18,7 @@ pub mod dead_letters;
 pub(crate) mod declared;
 pub mod event;
 pub(crate) mod failing;
+pub(crate) mod forward_failures;
 mod history;
 pub(crate) mod homes;
 pub mod in_flight;

@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header}
 use axum::response::Response;
 use bytes::Bytes;
 use oncue_access::throttle::Throttle;
-use oncue_core::code::Code;
+use oncue_core::code::{Class, Code};
 use oncue_core::definition::Fault;
 use oncue_core::quantity::format_millis;
 use oncue_core::time::Millis;
@@ -134,6 +134,17 @@ struct Refusal {
 struct RefusalFault {
     path: String,
     message: String,
+}
+
+/// Returns whether an error from a queue's home is about the managers, and not about the request or
+/// the queue's own limits.
+fn is_outage(code: Code) -> bool {
+    match code.class() {
+        // A move has its own alarm.
+        Class::Unavailable => code != Code::QueueMoving,
+        Class::Corrupt | Class::Internal => true,
+        _ => matches!(code, Code::UnknownQueue | Code::HomeDisputed),
+    }
 }
 
 pub(super) struct Forward<'a> {
@@ -281,6 +292,7 @@ impl<'a> Forward<'a> {
                     return Err(self.unknown(format!("its store's id was not recorded: {cause}")));
                 }
             }
+            self.to.reporter.succeeded();
             *answer.headers_mut() = returned_headers(answer.headers());
             return Ok(answer);
         }
@@ -320,6 +332,9 @@ impl<'a> Forward<'a> {
                 "its store is not the one that executed earlier requests; see \"oncue channel \
                  show {home}\""
             ));
+        }
+        if is_outage(code) {
+            self.to.reporter.failed(&format!("it replied: {detail}"));
         }
         match code {
             _ if faults.iter().any(|it| it.path == REPEAT_ONLY) => Problem::new(
@@ -389,7 +404,7 @@ impl<'a> Forward<'a> {
     }
 
     fn not_done(&self, why: impl Display) -> Problem {
-        self.to.reporter.failed();
+        self.to.reporter.unreachable(&why.to_string());
         let why = self.cause(why, "it is unreachable or unavailable; try again later");
         let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!(
@@ -403,7 +418,7 @@ impl<'a> Forward<'a> {
         if self.parts.method != Method::POST {
             return self.not_done(why);
         }
-        self.to.reporter.failed();
+        self.to.reporter.unreachable(&why.to_string());
         let why = self.cause(why, "no valid response arrived");
         let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!(

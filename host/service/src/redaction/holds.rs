@@ -119,6 +119,7 @@ fn summary(code: &str) -> String {
         "no-worker" => "no machine can run a task for this queue",
         "channel-stopped" => "the channel is stopped",
         "channel-retrying" => "the channel is retrying",
+        "forwarding-failing" => "requests that are forwarded to the queue's home keep failing",
         "home-elsewhere" => {
             "the queue is stored at another queue manager, so its tasks do not \
             start here"

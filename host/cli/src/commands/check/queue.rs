@@ -66,9 +66,9 @@ pub(super) fn check(context: &Context, args: &CheckQueueArgs) -> Verdict {
 
 fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
     let (name, depth, reason) = (&view.name, view.depth, view.reason_text.as_deref());
-    // The queue's home cannot report that this manager's alarm messages do not reach it.
-    let undelivered = Alarm::AlarmsUndelivered.as_str();
-    let has_local_fault = view.alarms.iter().any(|alarm| alarm == undelivered);
+    // The queue's home cannot report that this manager's messages or requests do not reach it.
+    let local = [Alarm::AlarmsUndelivered, Alarm::ForwardingFailing].map(Alarm::as_str);
+    let has_local_fault = view.alarms.iter().any(|it| local.contains(&it.as_str()));
     if view.reason.as_deref() == Some("home-elsewhere") && !has_local_fault {
         let why = reason.unwrap_or_default();
         return Verdict {
@@ -264,6 +264,7 @@ mod tests {
         };
         assert_eq!(state(&[]), CheckState::Unknown);
         assert_eq!(state(&["alarms-undelivered"]), CheckState::Warning);
+        assert_eq!(state(&["forwarding-failing"]), CheckState::Warning);
     }
 
     #[test]

@@ -21,6 +21,7 @@ use crate::queues::{ManagerState, own_name};
 mod arriving;
 mod claims;
 mod commands;
+mod forwarding;
 pub(super) mod holds;
 mod leaving;
 pub(crate) mod mover;
@@ -81,6 +82,7 @@ pub(crate) struct HomeTable {
     /// that were put to the queue or by its handler.
     flush_ends: BTreeMap<QueueName, Sequence>,
     claims: claims::Claims,
+    forwarding: forwarding::ForwardingAlarms,
     /// When the scheduler began waiting for other managers to confirm queue ownership after a
     /// restore from a backup. An alarm is raised if the wait is too long.
     unconfirmed_since: Option<Timestamp>,
@@ -153,6 +155,7 @@ impl HomeTable {
         self.check_inherited_disputes(cx, now);
         self.compare_claims(cx, now);
         self.check_unconfirmed(cx, now);
+        self.forwarding.check(cx, now);
         let moves = cx.shared.homes.moves.read().clone();
         for (queue, moving) in moves {
             let state = cx.shared.queue_state(&queue);

@@ -60,7 +60,12 @@ fn a_restore_of_the_sender_does_not_hide_a_restore_of_the_home() {
 #[test]
 fn a_failed_forward_raises_an_alarm_until_the_home_responds() {
     let (mut paris, mut home) = pair();
-    paris.rig.handle.homes().reporter_for(&berlin()).failed();
+    paris
+        .rig
+        .handle
+        .homes()
+        .reporter_for(&berlin())
+        .unreachable("down");
     paris.rig.advance(1_000);
     for _ in 0..3 {
         paris.cut();

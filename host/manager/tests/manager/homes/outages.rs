@@ -1,6 +1,7 @@
 //! The whole life of the alarms for channels and moves, as seen at manager A.
 
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
+use oncue_manager::api::{ForwardKind, ForwardReporter};
 use oncue_manager::contract::channel::ResetChoice;
 use oncue_manager::contract::home::MoveOrder;
 use oncue_manager::contract::status::VisibleQueues;
@@ -79,6 +80,54 @@ fn a_channel_that_was_stopped_and_forgotten_raises_an_alarm() {
     };
     check_outage(&mut net, ("oldest-waiting", TO_B), |_| {}, start);
     assert_eq!(net.at[B].bodies("orders"), ["first", "second"]);
+}
+
+/// Returns the reporter of a request for "far", which A forwards to B.
+fn forwarded(net: &Net, kind: ForwardKind) -> ForwardReporter {
+    let mut reporter = net.at[A].handle.homes().reporter_for(&to(B).to);
+    reporter.track(&"far".parse().unwrap(), kind);
+    reporter
+}
+
+fn with_remote_queue() -> Net {
+    let mut net = Net::new();
+    net.define("far", &[("home", "b")]);
+    net
+}
+
+#[test]
+fn forwarded_puts_that_keep_failing_raise_an_alarm_although_gets_succeed() {
+    let step = |net: &mut Net| {
+        forwarded(net, ForwardKind::Put).failed("no right");
+        forwarded(net, ForwardKind::Get).succeeded();
+    };
+    let fix = |net: &mut Net| forwarded(net, ForwardKind::Put).succeeded();
+    check_outage(
+        &mut with_remote_queue(),
+        ("forwarding-failing", "far"),
+        step,
+        fix,
+    );
+}
+
+#[test]
+fn the_alarm_for_forwarded_requests_needs_a_minute_of_failures_and_ends_with_its_cause() {
+    let mut net = with_remote_queue();
+    let fail_and_wait = |net: &mut Net, millis| {
+        forwarded(net, ForwardKind::Get).failed("no right");
+        net.pass_time(millis);
+        net.at[A].alarm("forwarding-failing").is_some()
+    };
+    assert!(!fail_and_wait(&mut net, 120_000));
+    assert!(fail_and_wait(&mut net, 5_000));
+    net.pass_time(120_000);
+    net.crash(A);
+    assert!(fail_and_wait(&mut net, 5_000));
+    assert!(!fail_and_wait(&mut net, 3_605_000));
+    assert!(fail_and_wait(&mut net, 5_000));
+    net.at[A].define("far", &[("home", "c")]);
+    net.pass_time(5_000);
+    assert!(net.at[A].alarm("forwarding-failing").is_none());
 }
 
 #[test]

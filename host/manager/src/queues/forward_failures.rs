@@ -1,0 +1,102 @@
+//! Records the forwarded puts and gets that a queue's home does not carry out, for the alarm
+//! `forwarding-failing`.
+//!
+//! The record is based on the requests' own results. A channel can be healthy while the home
+//! refuses them, because they need other rights than its batches do.
+
+use std::collections::BTreeMap;
+
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::time::{Millis, Timestamp};
+use parking_lot::Mutex;
+
+/// How long requests must keep failing before the alarm is raised, in milliseconds. This allows for
+/// a restart of the home.
+const GRACE: Millis = 60_000;
+
+/// How long the alarm stays raised after the last failure if no request succeeds, in milliseconds.
+const REPORTED_FOR: Millis = 3_600_000;
+
+/// The maximum length of a cause, in characters. The cause may come from another machine.
+const MAX_CAUSE: usize = 500;
+
+/// A kind of request that is tracked by itself, because it needs its own right at the home.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ForwardKind {
+    /// A put of one message.
+    Put,
+    /// A get, whether or not it returns a message.
+    Get,
+}
+
+/// Consecutive failures of one kind of request for one queue.
+struct Failures {
+    home: ManagerName,
+    first: Timestamp,
+    latest: Timestamp,
+    cause: String,
+    /// Whether the failures have lasted long enough for the alarm.
+    is_lasting: bool,
+}
+
+/// The failures since the last success, for at most two kinds of request per remote queue.
+#[derive(Default)]
+pub(crate) struct ForwardFailures(Mutex<BTreeMap<(QueueName, ForwardKind), Failures>>);
+
+impl ForwardFailures {
+    pub(crate) fn record(
+        &self,
+        request: &(QueueName, ForwardKind),
+        home: &ManagerName,
+        cause: &str,
+        now: Timestamp,
+    ) {
+        let mut all = self.0.lock();
+        let earlier = all.get(request).filter(|it| it.home == *home);
+        let failures = Failures {
+            home: home.clone(),
+            first: earlier.map_or(now, |it| it.first),
+            latest: now,
+            cause: format!("{cause:.MAX_CAUSE$}"),
+            is_lasting: earlier.is_some_and(|it| it.is_lasting),
+        };
+        all.insert(request.clone(), failures);
+    }
+
+    pub(crate) fn clear(&self, request: &(QueueName, ForwardKind)) {
+        self.0.lock().remove(request);
+    }
+
+    /// Returns the alarm's description for each queue whose requests keep failing, and forgets the
+    /// queues that now have another home.
+    ///
+    /// `was_raised` says whether a queue had the alarm before a restart, which one failure renews.
+    pub(crate) fn describe(
+        &self,
+        home_of: impl Fn(&QueueName) -> Option<ManagerName>,
+        was_raised: impl Fn(&QueueName) -> bool,
+        now: Timestamp,
+    ) -> BTreeMap<QueueName, String> {
+        let (mut all, mut texts) = (self.0.lock(), BTreeMap::<_, String>::new());
+        all.retain(|(queue, _), it| home_of(queue).is_some_and(|home| home == it.home));
+        for ((queue, kind), it) in all.iter_mut() {
+            it.is_lasting |= it.latest.since(it.first) >= GRACE || was_raised(queue);
+            if !it.is_lasting || now.since(it.latest) >= REPORTED_FOR {
+                continue;
+            }
+            let requests = match kind {
+                ForwardKind::Put => "puts to",
+                ForwardKind::Get => "gets from",
+            };
+            let text = texts.entry(queue.clone()).or_default();
+            let separator = if text.is_empty() { "" } else { "; also, " };
+            *text += &format!(
+                "{separator}{requests} queue \"{queue}\" keep failing when they are forwarded to \
+                 its home \"{home}\". Cause: {cause}",
+                home = it.home,
+                cause = it.cause
+            );
+        }
+        texts
+    }
+}
