@@ -297,6 +297,20 @@ fn each_use_of_a_timestamp_reads_the_same_value(scene: &Scene) {
             "{report}"
         );
     }
+    for (rest, is_refused) in [
+        ("local < $1, age(zoned, $1)", true),
+        ("local < $1, ROW($1, 0) < ROW(zoned, 0)", true),
+        ("local < $1, $1 IS NOT NULL, local <> $1", false),
+        ("zoned < $1, tstzrange(zoned, NULL) @> $1", false),
+    ] {
+        let sql = format!("SELECT {rest} FROM (SELECT {zoned} AS zoned, {local} AS local) t");
+        let report = run(&sql, &format!("text:{ahead}"));
+        assert_eq!(
+            report["error"].as_str(),
+            is_refused.then_some("42804"),
+            "{sql}"
+        );
+    }
     let sql = format!("SELECT {zoned} < $1, {local} < $1");
     let step = json!({ "sql": sql, "parameters": [value] });
     let report = scene.run(json!(["@begin", step, "SELECT 1", "@rollback", "SELECT 1"]));

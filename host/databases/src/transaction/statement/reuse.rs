@@ -15,6 +15,9 @@ use super::{Failure, OpenTransaction, server_error};
 /// The class of SQLSTATE that includes the failures to infer a type.
 const ANALYSIS_ERRORS: &str = "42";
 
+/// The ids of `date` and `timestamp`, and of their arrays, in `pg_type`.
+const ZONELESS_TYPES: [u32; 4] = [1082, 1114, 1182, 1115];
+
 impl OpenTransaction {
     /// Returns an error if `statement`, which has just run with the parameter types `inferred`,
     /// reuses a timestamp as several types. The caller must then abort the transaction.
@@ -35,7 +38,15 @@ impl OpenTransaction {
             *is_chosen &=
                 !usage.is_cast() && (usage.is_reused() || usage.position == Position::Ranged);
         }
-        let Separated { text, added } = separate(statement, &chosen);
+        let Separated {
+            text,
+            added,
+            unchecked,
+        } = separate(statement, &chosen);
+        // Once the offset is gone, no use may be taken on trust.
+        if let Some(&at) = (unchecked.iter()).find(|at| ZONELESS_TYPES.contains(&inferred[**at])) {
+            return Ok(Some(mixed_uses(&values[at], at + 1)));
+        }
         if added.is_empty() {
             return Ok(None);
         }

@@ -18,6 +18,8 @@ pub(super) struct Separated {
     pub(super) text: String,
     /// The index of the original parameter for each added placeholder.
     pub(super) added: Vec<usize>,
+    /// The index of the parameter for each use that may expect a type but has no new placeholder.
+    pub(super) unchecked: Vec<usize>,
 }
 
 /// Returns the `AND` of a `BETWEEN`, given the tokens that follow that keyword.
@@ -36,7 +38,10 @@ fn is_compared(tokens: &[&str], at: usize, ands: &HashSet<*const u8>) -> bool {
     let back = |count: usize| at.checked_sub(count).map_or("", |it| tokens[it]);
     let (last, next) = (back(1), tokens.get(at + 1).copied().unwrap_or_default());
     let is_arrow = last == ">" && (back(2) == "-" || [back(3), back(2)] == ["-", ">"]);
-    !(is_arrow || is_any(last, &OPERATORS) || is_any(next, &OPERATORS))
+    // The other operand of `@>` or `<@` can be a range, an array or an element.
+    let is_containment = [back(2), last] == ["@", ">"]
+        || (next == "<" && tokens.get(at + 2).is_some_and(|it| *it == "@"));
+    !(is_arrow || is_containment || is_any(last, &OPERATORS) || is_any(next, &OPERATORS))
         && (is_any(last, &COMPARISONS)
             || is_any(next, &COMPARISONS)
             || is_any(last, &["between"])
@@ -46,7 +51,9 @@ fn is_compared(tokens: &[&str], at: usize, ands: &HashSet<*const u8>) -> bool {
 /// Returns for each token whether it may be part of a grouped or distinct expression. The server
 /// requires the copies of such an expression to be identical.
 fn may_be_grouped(tokens: &[&str]) -> Vec<bool> {
-    let has_groups = tokens.iter().any(|it| is_any(it, &["group", "distinct"]));
+    let groups =
+        |it: &[&str]| is_any(it[1], &["group", "distinct"]) && !is_any(it[0], &["is", "not"]);
+    let has_groups = tokens.windows(2).any(groups);
     let (mut is_inside, mut outer, mut last) = (false, Vec::new(), "");
     let flags = tokens.iter().map(|&token| {
         match token {
@@ -64,6 +71,17 @@ fn may_be_grouped(tokens: &[&str]) -> Vec<bool> {
     flags.collect()
 }
 
+/// Returns whether the tokens `after` a parameter test it for NULL, which suits any type.
+fn is_null_test(after: &[&str]) -> bool {
+    match after {
+        [is, not, null, ..] if is_any(not, &["not"]) => {
+            is_any(is, &["is"]) && is_any(null, &["null"])
+        }
+        [is, null, ..] => is_any(is, &["is"]) && is_any(null, &["null"]),
+        _ => false,
+    }
+}
+
 /// Separates the uses of each `chosen` parameter of `sql`.
 pub(super) fn separate(sql: &str, chosen: &[bool]) -> Separated {
     let tokens = tokens(sql);
@@ -71,15 +89,20 @@ pub(super) fn separate(sql: &str, chosen: &[bool]) -> Separated {
     let ands = betweens.filter_map(|at| Some(and_of(&tokens[at + 1..])?.as_ptr()));
     let ands = HashSet::from_iter(ands);
     let (is_grouped, mut edits, mut added) = (may_be_grouped(&tokens), Vec::new(), Vec::new());
+    let mut unchecked = Vec::new();
     for it in uses(&tokens, chosen.len()) {
-        if !chosen[it.index] || is_grouped[it.at] {
+        let after = &tokens[it.at + 1..];
+        if !chosen[it.index] || is_null_test(after) {
+            continue;
+        }
+        if is_grouped[it.at] {
+            unchecked.push(it.index);
             continue;
         }
         let mut placeholder = || {
             added.push(it.index);
             format!("${}", chosen.len() + added.len())
         };
-        let after = &tokens[it.at + 1..];
         let keywords = after
             .iter()
             .take_while(|it| is_any(it, &["not", "between", "symmetric"]));
@@ -97,10 +120,16 @@ pub(super) fn separate(sql: &str, chosen: &[bool]) -> Separated {
             edits.push((and, format!("AND {} <=", placeholder())));
         } else if is_compared(&tokens, it.at, &ands) {
             edits.push((tokens[it.at], placeholder()));
+        } else {
+            unchecked.push(it.index);
         }
     }
     let text = replaced(sql, edits);
-    Separated { text, added }
+    Separated {
+        text,
+        added,
+        unchecked,
+    }
 }
 
 /// Replaces each of the given slices of `sql`.
