@@ -66,7 +66,7 @@ fn a_queue_does_not_move_to_another_store_than_the_channel_knows() {
         berlin.get("/v1/channels/paris").json()["last-batch"] == 1
     });
     accept_loss(&mut paris);
-    berlin.says("queue move orders --to paris", 5, "another store");
+    berlin.says("queue move orders --to paris", 4, "another store");
     berlin.wait_for_channel("paris", "stopped");
 }
 

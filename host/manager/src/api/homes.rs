@@ -61,7 +61,7 @@ impl Homes<'_> {
     ///
     /// # Errors
     /// Returns an error message for the client if the channel is not defined, leads to another
-    /// manager, or needs an operator's reset after a restore or repair of the store.
+    /// manager, or needs an operator's reset after a restore or repair of either store.
     pub fn channel_to(self, manager: &ManagerName) -> Result<ChannelAttributes, String> {
         // Requiring the reset keeps a backup that was restored for testing from getting or putting
         // production messages.
@@ -78,7 +78,10 @@ impl Homes<'_> {
         }
         // A receiver that runs an earlier release does not check a forwarded request's addressee.
         if let Some(stop) = &channel.status.lock().progress.stop
-            && stop.cause == StopCause::WrongManager
+            && matches!(
+                stop.cause,
+                StopCause::WrongManager | StopCause::ReceiverRestored
+            )
         {
             return Err(format!("channel \"{manager}\" is stopped {}", stop.detail));
         }
