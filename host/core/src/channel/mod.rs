@@ -115,6 +115,9 @@ pub struct Stop {
     /// The cutoff for possible duplicates. A message that is waiting to be sent may already have
     /// been delivered if its sequence number is below this value.
     pub doubtful_below: Sequence,
+    /// The id of the store that refused a forwarded request, if there is no report in `seen`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_by: Option<u32>,
 }
 
 impl Stop {
@@ -130,6 +133,7 @@ impl Stop {
             since,
             seen: None,
             doubtful_below: Sequence(0),
+            refused_by: None,
         }
     }
 }
@@ -195,6 +199,14 @@ impl Progress {
     #[must_use]
     pub fn has_fault(&self) -> bool {
         (self.stop.as_ref()).is_some_and(|stop| stop.cause != StopCause::Operator)
+    }
+
+    /// Returns the id of the only store that may execute forwarded requests, if one is known.
+    #[must_use]
+    pub fn home_store(&self) -> Option<u32> {
+        // A restored sender that has never had a response records the receiver's id as zero.
+        let confirming = self.origins.map(|it| it.receiver).filter(|id| *id != 0);
+        self.forwarded_to.or(confirming)
     }
 
     /// Checks the receiver's report, `theirs`, against the sender's record of which batches were
@@ -314,6 +326,12 @@ impl Progress {
             }
             false => "",
         };
+        let copy = match cause {
+            StopCause::ReceiverRestored => {
+                " If the URL or the receiver's volume is wrong, correct it and start the channel."
+            }
+            _ => "",
+        };
         let new_keys = match cause {
             StopCause::ReceiverRestored | StopCause::Gap => {
                 " Once you have reset the channel, put the messages of lost batches again with \
@@ -332,7 +350,7 @@ impl Progress {
         format!(
             "because {fact}. The last batch is number {here} on this queue manager, and number \
              {there} on the receiver \"{peer}\". {lost}{doubled} may arrive twice if they are sent \
-             again.{earlier}{new_keys}{forwarded}{hint}",
+             again.{copy}{earlier}{new_keys}{forwarded}{hint}",
             hint = reset_hint(peer.as_str())
         )
     }

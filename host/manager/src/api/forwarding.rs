@@ -49,7 +49,7 @@ impl ForwardReporter {
     pub fn sending(&self) -> Option<u32> {
         let channel = self.channel.as_ref()?;
         channel.note_forwarding();
-        channel.forwarded_to()
+        channel.status.lock().progress.home_store()
     }
 
     /// Reports that the store with the id `origin` has executed a request. Await this before

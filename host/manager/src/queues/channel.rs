@@ -292,7 +292,7 @@ impl Channel {
         }
     }
 
-    /// Returns the id of the only store that may execute the channel's forwarded requests.
+    /// Returns the id of the store that has executed the channel's forwarded requests.
     pub(crate) fn forwarded_to(&self) -> Option<u32> {
         self.status.lock().progress.forwarded_to
     }

@@ -29,19 +29,19 @@ impl Sender<'_> {
     async fn save_home(&self, origin: u32) -> Result<(), ApiError> {
         let held = self.channel.held.lock().await;
         let mut progress = self.channel.progress();
-        if progress.forwarded_to.is_some() {
+        if progress.forwarded_to.is_some() || progress.home_store().is_some_and(|it| it != origin) {
             return Ok(());
         }
         progress.forwarded_to = Some(origin);
         self.save(progress, Unit::default(), &held).await
     }
 
-    /// Stops the channel if `origin` is not the store that has executed its forwarded requests. An
+    /// Stops the channel if `origin` is not the store that may execute its forwarded requests. An
     /// existing stop is kept, and the next request after it ends finds the mismatch again.
     pub(crate) async fn stop_for_other_home(&self, origin: u32) -> Result<(), ApiError> {
         let must_stop = || {
             let progress = &self.channel.status.lock().progress;
-            progress.stop.is_none() && progress.forwarded_to.is_some_and(|it| it != origin)
+            progress.stop.is_none() && progress.home_store().is_some_and(|it| it != origin)
         };
         if !must_stop() {
             return Ok(());
@@ -58,7 +58,8 @@ impl Sender<'_> {
             return self.compare(&mut held, &theirs).await.map(drop);
         }
         let detail = describe_other_home(&self.channel.name);
-        let stop = Stop::new(StopCause::ReceiverRestored, detail, self.shared.now());
+        let mut stop = Stop::new(StopCause::ReceiverRestored, detail, self.shared.now());
+        stop.refused_by = Some(origin);
         self.stop(&held, stop).await
     }
 
@@ -75,8 +76,7 @@ impl Sender<'_> {
     /// Fails, and stops the channel, if the receiver's store is not the one that the channel knows.
     /// Call this before a move, because an idle channel has not noticed a restore.
     pub(crate) async fn check_receiver(&self) -> Result<(), String> {
-        let progress = self.channel.progress();
-        if progress.forwarded_to.is_none() && progress.origins.is_none() {
+        if self.channel.progress().home_store().is_none() {
             return Ok(());
         }
         let TransferAnswer::Stands(theirs) = self.exchange(None).await? else {

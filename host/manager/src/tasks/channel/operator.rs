@@ -74,7 +74,7 @@ impl Sender<'_> {
                 // With any other cause, the loss of forwarded requests has not been reported.
                 if stop.cause == StopCause::ReceiverRestored {
                     let seen = stop.seen.map(|theirs| theirs.origin);
-                    progress.forwarded_to = progress.forwarded_to.and(seen);
+                    progress.forwarded_to = progress.forwarded_to.and(seen).or(stop.refused_by);
                 }
                 let has_forwarded = progress.forwarded_to.is_some();
                 self.resume(&mut held, progress).await?;

@@ -107,8 +107,19 @@ fn a_token_that_may_only_forward_requests_still_detects_a_restore() {
     assert_eq!(forward(&mut paris, 1), "idle");
     assert_eq!(forward(&mut paris, 2), "stopped");
     paris.reset(Resend);
-    assert_eq!(forward(&mut paris, 3), "idle");
+    assert_eq!(forward(&mut paris, 2), "idle");
     assert_eq!(forward(&mut paris, 1), "stopped");
+}
+
+#[test]
+fn the_first_forwarded_request_names_the_store_that_has_confirmed_batches() {
+    let (mut paris, mut home) = pair();
+    paris.order("one", &mut home);
+    paris.stop();
+    let known = home.rig.handle.homes().store_origin();
+    let reporter = paris.rig.handle.homes().reporter_for(&berlin());
+    assert!(paris.rig.drive(reporter.executed_by(!known)).is_err());
+    assert_eq!(reporter.sending(), Some(known));
 }
 
 #[test]
