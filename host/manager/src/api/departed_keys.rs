@@ -1,14 +1,29 @@
-//! Marks a queue's idempotency keys as doubtful before the queue returns to this manager.
+//! Marks a queue's idempotency keys as doubtful before the queue returns to this manager, or when
+//! the destination of its move has gone back to an earlier state.
 //!
 //! The old home keeps the keys of the messages that it has moved away. If the other manager has
 //! lost those messages, the keys would confirm each resend as a repeat, and store nothing.
 
-use oncue_core::names::QueueName;
+use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{Adopted, DOUBTFUL_DIGEST, Unit};
 
 use crate::contract::error::ApiError;
 use crate::contract::home::PART_KEYS;
 use crate::queues::ManagerState;
+
+/// Marks the keys of the messages that unfinished moves have sent to `manager`.
+pub(crate) async fn doubt_keys_sent_to(
+    shared: &ManagerState,
+    manager: &ManagerName,
+) -> Result<(), ApiError> {
+    let moves = shared.homes.moves.read().clone();
+    for (queue, moving) in moves {
+        if moving.record.other == *manager && shared.home_elsewhere(&queue).is_none() {
+            doubt_keys_of_departed(shared, &queue).await?;
+        }
+    }
+    Ok(())
+}
 
 /// Marks each unexpired key whose message is not on `queue`, one page at a time. Does nothing if
 /// this manager is the queue's home and has moved no message away.

@@ -16,7 +16,7 @@ mod databases;
 mod dead_letter_counts;
 mod dead_letters;
 mod declared;
-mod departed_keys;
+pub(crate) mod departed_keys;
 mod earlier_imports;
 mod exchanges;
 mod failures;

@@ -10,6 +10,7 @@ use oncue_core::unit_of_work::{Disposition, PendingPut, Unit};
 use super::Sender;
 use super::doubtful::Candidate;
 use super::refusals::group_of;
+use crate::api::departed_keys::doubt_keys_sent_to;
 use crate::contract::channel::{BATCH_BYTES, ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::key_for;
@@ -86,6 +87,10 @@ impl Sender<'_> {
     }
 
     pub(super) async fn stop(&self, held: &[Message], stop: Stop) -> Result<(), ApiError> {
+        // This must precede the alarm, which tells the operator to repeat the lost puts.
+        if matches!(stop.cause, StopCause::ReceiverRestored | StopCause::Gap) {
+            doubt_keys_sent_to(self.shared, &self.channel.name).await?;
+        }
         let progress = Progress {
             stop: Some(stop),
             ..self.channel.progress()

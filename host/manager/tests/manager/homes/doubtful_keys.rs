@@ -41,6 +41,15 @@ fn a_queue_that_is_forced_back_doubts_the_keys_of_the_messages_that_left() {
 }
 
 #[test]
+fn the_old_home_doubts_the_keys_that_left_once_the_new_home_has_lost_its_store() {
+    let mut net = half_moved();
+    net.at[B] = Net::new().at.remove(B);
+    net.at[A].advance(31_000);
+    net.until(|net| net.at[A].alarm("channel-stopped").is_some());
+    refused(put(&mut net, A, 0), "may have lost");
+}
+
+#[test]
 fn a_queue_that_moves_back_doubts_only_the_keys_that_the_other_manager_has_lost() {
     for is_deleted in [false, true] {
         let mut net = half_moved();
