@@ -243,6 +243,10 @@ fn a_home_that_disagrees_refuses_or_is_gone_is_named() {
         found.contains("did you mean \"berlin\"") && !found.contains("channel paris"),
         "{found}"
     );
+    for name in ["x-oncue-to", "oncue-repeat-only"] {
+        let get = format!("/v1/queues/orders/get?{name}=1");
+        paris.post(&get, b"").expect(400);
+    }
     paris.define("orders.new", json!({ "home": "berlin" }));
     assert_eq!(code("/v1/queues/orders.new/messages", 409), "home-disputed");
     berlin.define("orders.new", json!({ "home": "paris" }));

@@ -70,7 +70,8 @@ impl Addressee {
             // The sender reads the id from the fault.
             Self::OtherStore(own) => Fault::new(STORE.as_str(), own.to_string()),
         };
-        let what = "the request was not carried out";
+        let what =
+            "the request was refused, because it is meant for another queue manager or store";
         Err(ApiError::with_faults(Code::HomeDisputed, what, vec![fault]).into())
     }
 }

@@ -324,32 +324,39 @@ impl<'a> Forward<'a> {
             faults,
         } = refusal;
         let (queue, home) = (&self.to.queue, &self.to.manager);
+        // A client can cause a fault with any path, by sending an unknown query parameter.
         if let Some(fault) = faults.iter().find(|it| it.path == STORE.as_str())
+            && code == Code::HomeDisputed
             && let Ok(store) = fault.message.parse()
         {
             self.to.reporter.refused_by(store).await;
             return self.not_done(format!(
-                "its store is not the one that executed earlier requests; see \"oncue channel \
-                 show {home}\""
+                "its store was restored or replaced, or the channel's URL leads to a copy; see \
+                 \"oncue channel show {home}\", and start the channel first if an operator has \
+                 stopped it"
             ));
         }
         if is_outage(code) {
             self.to.reporter.failed(&format!("it replied: {detail}"));
         }
         match code {
-            _ if faults.iter().any(|it| it.path == REPEAT_ONLY) => Problem::new(
-                Code::CommitUnknown,
-                format!(
-                    "an earlier attempt may already have stored the message. Queue manager \
+            _ if self.to.is_repeat_only && faults.iter().any(|it| it.path == REPEAT_ONLY) => {
+                Problem::new(
+                    Code::CommitUnknown,
+                    format!(
+                        "an earlier attempt may already have stored the message. Queue manager \
                      \"{home}\" stores queue \"{queue}\", but runs an older release that cannot \
                      check for a duplicate while put is disabled. Enable put on the queue, then \
                      retry"
-                ),
-            ),
-            _ if faults.iter().any(|it| it.path == TO.as_str()) => self.not_done(format!(
-                "an address of channel \"{home}\" leads to a queue manager with another name; \
+                    ),
+                )
+            }
+            Code::HomeDisputed if faults.iter().any(|it| it.path == TO.as_str()) => {
+                self.not_done(format!(
+                    "an address of channel \"{home}\" leads to a queue manager with another name; \
                  find it with \"oncue channel ping {home}\""
-            )),
+                ))
+            }
             // Unchanged, these errors would seem to be about the client or this host.
             Code::NotAuthorized | Code::NotPermitted | Code::ForeignOrigin => {
                 self.not_done(format!("it refused the channel and replied: {detail}"))
