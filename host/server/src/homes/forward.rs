@@ -26,6 +26,7 @@ use oncue_net::client::{Peer, Peers};
 use oncue_service::{Home, HomeLink, NEEDS_OBSERVE};
 use serde::Deserialize;
 
+use super::abandoned::report_if_abandoned;
 use super::addressee::{STORE, TO, store_of};
 use crate::error::Problem;
 use crate::reply::{RouteResult, protect};
@@ -217,6 +218,7 @@ impl<'a> Forward<'a> {
                 Err(why) => Err(this.unknown(why)),
             }
         };
+        let answer = report_if_abandoned(answer, wait, &this.to.reporter);
         let limit = Duration::from_millis(channel.timeout + wait) + SWITCH_WAIT;
         let response = tokio::time::timeout(limit, answer)
             .await

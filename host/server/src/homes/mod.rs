@@ -26,6 +26,7 @@ use crate::reply::{RouteResult, json};
 use crate::routes::messages::{is_structured, read_put};
 use crate::wire::{lease, text};
 
+mod abandoned;
 pub(crate) mod addressee;
 pub(crate) mod forward;
 
