@@ -323,7 +323,9 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
         format!("in doubt: {}", in_doubt(&view)),
     ];
     // An operator's stop loses nothing. The advice precedes the reset, which overwrites the time.
-    if view.cause.as_deref() != Some("operator") {
+    // If the receiver has confirmed no batch, the status has all the advice that applies.
+    let has_no_batch = view.cause.as_deref() == Some("receiver-restored") && view.last_batch == 0;
+    if view.cause.as_deref() != Some("operator") && !has_no_batch {
         stakes.extend(AFTER_RESTORE.map(str::to_owned));
     }
     if matches!(
