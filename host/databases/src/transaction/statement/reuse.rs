@@ -77,8 +77,8 @@ fn mixed_uses(value: &Value, number: usize) -> SqlError {
     let message = format!(
         "parameter ${number} is a timestamp with a UTC offset, and its uses may expect different \
          types, which can change the date or the time; pass a separate parameter for each use. \
-         Writing ${number}::timestamptz{suffix} at every use also works, but gives the date and \
-         the time in the session's time zone"
+         Or write the same cast at every use: ${number}::timestamp{suffix} keeps the local date \
+         and time, and ${number}::timestamptz{suffix} keeps the instant"
     );
     server_error(DATATYPE_MISMATCH, message)
 }
