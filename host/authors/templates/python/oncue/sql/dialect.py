@@ -35,6 +35,8 @@ NARROWING_CASTS = ("::BIGINT", "::DATE", "::INTEGER", "::SMALLINT")
 IMPLIED = "/*implied*/"
 # The mark for a value that a `TypeDecorator` may have computed, such as cents from a float.
 DECORATED = "/*decorated*/"
+# The largest fraction of such a `Decimal` that always counts as a rounding error.
+TINY = Decimal("1e-15")
 MARKS = f"{re.escape(IMPLIED)}|{re.escape(DECORATED)}"
 MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?({MARKS})(::[A-Z]+(?:\[\])?)")
 
@@ -52,9 +54,10 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     if cast == "::DATE":
         return isinstance(value, datetime)
     if isinstance(value, Decimal):
-        # A quotient such as 100 / 3 is rounded to the precision of the context.
+        # A quotient such as 100 / 3 is rounded to the precision of the context, and a subtraction
+        # can leave nothing but that error.
         if mark == DECORATED and value.is_finite():
-            return abs(value - value.to_integral_value()) > abs(value).scaleb(-24)
+            return abs(value - value.to_integral_value()) > max(abs(value).scaleb(-24), TINY)
         return value != value.to_integral_value()
     if not isinstance(value, float):
         return False
