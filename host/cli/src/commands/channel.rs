@@ -298,6 +298,20 @@ pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Fai
     Err(Failure::coded(Code::ChannelFailed, message))
 }
 
+/// Returns the advice that must precede a reset, which overwrites the receiver's time.
+fn restore_advice(view: &ChannelView) -> Vec<&'static str> {
+    match view.cause.as_deref() {
+        // An operator's stop loses nothing.
+        Some("operator") => Vec::new(),
+        // Without a confirmed batch, the channel's status has all the advice that applies.
+        Some("receiver-restored") if view.last_batch == 0 => Vec::new(),
+        Some("sender-restored" | "sender-behind" | "other-sender") => {
+            [&AFTER_RESTORE[..], &[REPEATED_OUTPUT]].concat()
+        }
+        _ => AFTER_RESTORE.to_vec(),
+    }
+}
+
 fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let name = args.channel.as_str();
     let view = fetch(context, name)?;
@@ -322,18 +336,7 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
         format!("waiting: {waiting}; see \"oncue browse {queue}\""),
         format!("in doubt: {}", in_doubt(&view)),
     ];
-    // An operator's stop loses nothing. The advice precedes the reset, which overwrites the time.
-    // If the receiver has confirmed no batch, the status has all the advice that applies.
-    let has_no_batch = view.cause.as_deref() == Some("receiver-restored") && view.last_batch == 0;
-    if view.cause.as_deref() != Some("operator") && !has_no_batch {
-        stakes.extend(AFTER_RESTORE.map(str::to_owned));
-    }
-    if matches!(
-        view.cause.as_deref(),
-        Some("sender-restored" | "sender-behind" | "other-sender")
-    ) {
-        stakes.push(REPEATED_OUTPUT.to_owned());
-    }
+    stakes.extend(restore_advice(&view).into_iter().map(str::to_owned));
     if !args.resend && !args.set_aside {
         let choices = [
             "--resend sends the messages that may already have been delivered, at the risk of \

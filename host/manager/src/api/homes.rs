@@ -15,7 +15,6 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Adopted, Past, Unit, UsedKey};
 
 use super::arrivals::Arrivals;
-use super::departed_keys::doubt_keys_of_departed;
 use super::handle::Homes;
 use crate::contract::channel::SenderRights;
 use crate::contract::command::Command;
@@ -25,6 +24,7 @@ use crate::contract::home::{
 };
 use crate::contract::original_put::FirstId;
 use crate::contract::put::MAX_TEXT;
+use crate::queues::departed_keys::doubt_keys_of_departed;
 use crate::scheduler::consumed::consumed_row;
 use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 use crate::scheduler::homes::mover::call;

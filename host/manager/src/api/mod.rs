@@ -16,7 +16,6 @@ mod databases;
 mod dead_letter_counts;
 mod dead_letters;
 mod declared;
-pub(crate) mod departed_keys;
 mod earlier_imports;
 mod exchanges;
 mod failures;

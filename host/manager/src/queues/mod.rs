@@ -16,6 +16,7 @@ pub(crate) mod database_definitions;
 pub mod databases;
 pub mod dead_letters;
 pub(crate) mod declared;
+pub(crate) mod departed_keys;
 pub mod event;
 pub(crate) mod failing;
 pub(crate) mod forward_failures;

@@ -25,14 +25,6 @@ impl<F: Fn()> Drop for Pending<F> {
     }
 }
 
-async fn on_late_drop<T>(response: impl Future<Output = T>, wait: Millis, report: impl Fn()) -> T {
-    let due = Some(Instant::now() + Duration::from_millis(wait) + USUAL_RESPONSE_TIME);
-    let mut pending = Pending { due, report };
-    let response = response.await;
-    pending.due = None;
-    response
-}
-
 /// Awaits `response`. `wait` is how long a get may wait for a message.
 pub(super) async fn report_if_abandoned<T>(
     response: impl Future<Output = T>,
@@ -40,24 +32,26 @@ pub(super) async fn report_if_abandoned<T>(
     reporter: &ForwardReporter,
 ) -> T {
     let report = || reporter.failed("it did not respond before the client gave up");
-    on_late_drop(response, wait, report).await
+    let due = Some(Instant::now() + Duration::from_millis(wait) + USUAL_RESPONSE_TIME);
+    let mut pending = Pending { due, report };
+    let response = response.await;
+    pending.due = None;
+    response
 }
 
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
 
-    use tokio::time::{sleep, timeout};
-
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn only_a_request_that_is_dropped_after_its_response_was_due_is_reported() {
-        for (wait, client_timeout, is_reported) in [(0, 5, true), (8_000, 5, false), (0, 20, false)]
-        {
+    #[test]
+    fn only_a_request_that_is_dropped_after_its_response_was_due_is_reported() {
+        let (now, hour) = (Instant::now(), Duration::from_hours(1));
+        for (due, is_reported) in [(Some(now), true), (Some(now + hour), false), (None, false)] {
             let reported = Cell::new(false);
-            let request = on_late_drop(sleep(Duration::from_secs(10)), wait, || reported.set(true));
-            _ = timeout(Duration::from_secs(client_timeout), request).await;
+            let report = || reported.set(true);
+            drop(Pending { due, report });
             assert_eq!(reported.get(), is_reported);
         }
     }

@@ -131,6 +131,15 @@ struct Refusal {
     faults: Vec<RefusalFault>,
 }
 
+impl Refusal {
+    /// Returns the id of the store that has refused a request meant for another store.
+    fn other_store(&self) -> Option<u32> {
+        let fault = self.faults.iter().find(|it| it.path == STORE.as_str())?;
+        // A client can cause a fault with any path, by sending an unknown query parameter.
+        (fault.message.parse().ok()).filter(|_| self.code == Code::HomeDisputed)
+    }
+}
+
 #[derive(Deserialize)]
 struct RefusalFault {
     path: String,
@@ -310,34 +319,35 @@ impl<'a> Forward<'a> {
             .await
             .unwrap_or_default();
         Err(match serde_json::from_slice(&body) {
-            Ok(refusal) => self.translate(refusal).await,
+            Ok(refusal) => match Refusal::other_store(&refusal) {
+                Some(store) => self.refused_by(store).await,
+                None => self.translate(refusal),
+            },
             Err(_) => self.unknown(format!(
                 "it, or a proxy in front of it, returned status {status}"
             )),
         })
     }
 
+    /// Stops the channel, because `store` is not the store that it knows.
+    async fn refused_by(&self, store: u32) -> Problem {
+        self.to.reporter.refused_by(store).await;
+        self.not_done(format!(
+            "its store was restored or replaced, or the channel's URL leads to a copy; see \"oncue \
+             channel show {home}\", and start the channel first if an operator has stopped it",
+            home = self.to.manager
+        ))
+    }
+
     /// Converts an error from the remote queue manager that stores the queue into the error for
     /// this host's client.
-    async fn translate(&self, refusal: Refusal) -> Problem {
+    fn translate(&self, refusal: Refusal) -> Problem {
         let Refusal {
             code,
             detail,
             faults,
         } = refusal;
         let (queue, home) = (&self.to.queue, &self.to.manager);
-        // A client can cause a fault with any path, by sending an unknown query parameter.
-        if let Some(fault) = faults.iter().find(|it| it.path == STORE.as_str())
-            && code == Code::HomeDisputed
-            && let Ok(store) = fault.message.parse()
-        {
-            self.to.reporter.refused_by(store).await;
-            return self.not_done(format!(
-                "its store was restored or replaced, or the channel's URL leads to a copy; see \
-                 \"oncue channel show {home}\", and start the channel first if an operator has \
-                 stopped it"
-            ));
-        }
         if is_outage(code) {
             self.to.reporter.failed(&format!("it replied: {detail}"));
         }

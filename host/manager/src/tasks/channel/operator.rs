@@ -10,13 +10,13 @@ use oncue_core::unit_of_work::{Disposition, PendingPut, Unit};
 use super::Sender;
 use super::doubtful::Candidate;
 use super::refusals::group_of;
-use crate::api::departed_keys::doubt_keys_sent_to;
 use crate::contract::channel::{BATCH_BYTES, ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::key_for;
 use crate::contract::original_put::{FirstId, OriginalPut};
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::queues::channel::blocked_groups::{BlockedGroups, Group};
+use crate::queues::departed_keys::doubt_keys_sent_to;
 
 impl Sender<'_> {
     /// Performs an operator's action on the channel, and returns the number of messages moved to

@@ -15,7 +15,10 @@ fn put(net: &mut Net, site: usize, key: usize) -> Result<Vec<String>, ApiError> 
 
 /// Returns managers of which A has moved the first batch of keyed messages to B.
 fn half_moved() -> Net {
-    let mut net = Net::new();
+    move_half(Net::new())
+}
+
+fn move_half(mut net: Net) -> Net {
     let puts = (0..=PART_MESSAGES).map(|n| request("q", "m", keyed(&n.to_string())));
     net.at[A].put_all(puts.collect()).unwrap();
     net.order(A, to(B)).unwrap();
@@ -42,9 +45,9 @@ fn a_queue_that_is_forced_back_doubts_the_keys_of_the_messages_that_left() {
 
 #[test]
 fn the_old_home_doubts_the_keys_that_left_once_the_new_home_has_lost_its_store() {
-    let mut net = half_moved();
+    let mut net = move_half(super::outages::connected());
     net.at[B] = Net::new().at.remove(B);
-    net.at[A].advance(31_000);
+    net.at[A].put("orders@b", "second");
     net.until(|net| net.at[A].alarm("channel-stopped").is_some());
     refused(put(&mut net, A, 0), "may have lost");
 }

@@ -28,7 +28,7 @@ impl Scene for Net {
 }
 
 /// Returns managers whose channel from A to B has delivered a message.
-fn connected() -> Net {
+pub(super) fn connected() -> Net {
     let mut net = Net::new();
     net.at[B].define("orders", &[("trigger", "none")]);
     net.at[A].put("orders@b", "first");

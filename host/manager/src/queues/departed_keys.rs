@@ -7,9 +7,9 @@
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{Adopted, DOUBTFUL_DIGEST, Unit};
 
+use super::ManagerState;
 use crate::contract::error::ApiError;
 use crate::contract::home::PART_KEYS;
-use crate::queues::ManagerState;
 
 /// Marks the keys of the messages that unfinished moves have sent to `manager`.
 pub(crate) async fn doubt_keys_sent_to(
@@ -27,7 +27,7 @@ pub(crate) async fn doubt_keys_sent_to(
 
 /// Marks each unexpired key whose message is not on `queue`, one page at a time. Does nothing if
 /// this manager is the queue's home and has moved no message away.
-pub(super) async fn doubt_keys_of_departed(
+pub(crate) async fn doubt_keys_of_departed(
     shared: &ManagerState,
     queue: &QueueName,
 ) -> Result<(), ApiError> {
