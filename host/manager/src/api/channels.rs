@@ -12,6 +12,7 @@ use crate::contract::channel::{
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::transfer::TransferAnswer;
+use crate::queues::departed_keys::doubt_keys_sent_to;
 use crate::tasks::channel::Sender;
 
 impl Channels<'_> {
@@ -143,10 +144,11 @@ impl Channels<'_> {
         };
         let mut mismatch = match sender.judge(&before, &theirs)? {
             // If a batch was sent in the meantime, the response cannot be compared.
-            Finding::Mismatch(cause) if before == channel.progress() => Some(format!(
-                "it cannot send {}",
-                before.describe(cause, &name, &theirs)
-            )),
+            Finding::Mismatch(cause) if before == channel.progress() => {
+                doubt_keys_sent_to(self.shared, &name, cause).await?;
+                let detail = before.describe(cause, &name, &theirs);
+                Some(format!("it cannot send {detail}"))
+            }
             _ => None,
         };
         if let Some(text) = &mut mismatch {

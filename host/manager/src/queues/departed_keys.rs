@@ -1,25 +1,31 @@
 //! Marks a queue's idempotency keys as doubtful before the queue returns to this manager, or when
-//! the destination of its move has gone back to an earlier state.
+//! its move is cancelled or the move's destination may have lost messages.
 //!
 //! The old home keeps the keys of the messages that it has moved away. If the other manager has
 //! lost those messages, the keys would confirm each resend as a repeat, and store nothing.
 
+use oncue_core::channel::StopCause;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{Adopted, DOUBTFUL_DIGEST, Unit};
 
 use super::ManagerState;
 use crate::contract::error::ApiError;
-use crate::contract::home::PART_KEYS;
+use crate::contract::home::{PART_KEYS, Shipped};
 
-/// Marks the keys of the messages that unfinished moves have sent to `manager`.
+/// Marks the keys of the messages that unfinished moves have sent to `manager`, if the mismatch
+/// `cause` shows that `manager` has gone back to an earlier state.
 pub(crate) async fn doubt_keys_sent_to(
     shared: &ManagerState,
     manager: &ManagerName,
+    cause: StopCause,
 ) -> Result<(), ApiError> {
+    if !matches!(cause, StopCause::ReceiverRestored | StopCause::Gap) {
+        return Ok(());
+    }
     let moves = shared.homes.moves.read().clone();
     for (queue, moving) in moves {
         if moving.record.other == *manager && shared.home_elsewhere(&queue).is_none() {
-            doubt_keys_of_departed(shared, &queue).await?;
+            doubt_keys_of_departed(shared, &queue, &[]).await?;
         }
     }
     Ok(())
@@ -27,12 +33,15 @@ pub(crate) async fn doubt_keys_sent_to(
 
 /// Marks each unexpired key whose message is not on `queue`, one page at a time. Does nothing if
 /// this manager is the queue's home and has moved no message away.
+///
+/// `leaving` lists the messages that the other manager has taken, but that are still on `queue`.
 pub(crate) async fn doubt_keys_of_departed(
     shared: &ManagerState,
     queue: &QueueName,
+    leaving: &[Shipped],
 ) -> Result<(), ApiError> {
     let has_sent = (shared.homes.move_of(queue)).is_some_and(|it| it.messages > 0);
-    if !has_sent && shared.home_elsewhere(queue).is_none() {
+    if !has_sent && leaving.is_empty() && shared.home_elsewhere(queue).is_none() {
         return Ok(());
     }
     let mut after = Some(String::new());
@@ -42,7 +51,8 @@ pub(crate) async fn doubt_keys_of_departed(
         let (now, mut adopted) = (shared.now(), Adopted::default());
         for mut used in page {
             let is_trusted = used.key.until > now && used.key.body_digest != Some(DOUBTFUL_DIGEST);
-            if is_trusted && shared.store.find(queue, used.id)?.is_none() {
+            let is_leaving = || leaving.iter().any(|it| it.0 == used.id);
+            if is_trusted && (is_leaving() || shared.store.find(queue, used.id)?.is_none()) {
                 used.key.body_digest = Some(DOUBTFUL_DIGEST);
                 adopted.keys.push((queue.clone(), used));
             }

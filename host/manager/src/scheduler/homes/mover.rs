@@ -22,6 +22,7 @@ use crate::contract::home::{
     Cargo, HomeAnswer, HomeOrder, HomeRequest, MoveStep, Moved, PART_KEYS, Shipped,
 };
 use crate::contract::transfer::{Carried, CarriedKey, TransferAnswer};
+use crate::queues::departed_keys::doubt_keys_of_departed;
 use crate::queues::redriven::mark_redriven;
 use crate::queues::{ManagerState, Phase, lost_marks};
 use crate::tasks::channel::Sender;
@@ -38,6 +39,22 @@ const SWITCH_PATIENCE: Millis = 5_000;
 /// Sends another queue manager a request that checks or changes which manager stores a queue, and
 /// returns the response.
 pub(crate) async fn call(
+    shared: &ManagerState,
+    to: &ManagerName,
+    request: HomeRequest,
+) -> Result<HomeAnswer, String> {
+    match exchange(shared, to, request).await? {
+        HomeAnswer::Refused(why) => Err(describe_refusal(to, &why)),
+        answer => Ok(answer),
+    }
+}
+
+fn describe_refusal(to: &ManagerName, why: &str) -> String {
+    format!("queue manager \"{to}\" refused. At \"{to}\", {why}")
+}
+
+/// Does the same as [`call`], but returns a refusal as a response.
+async fn exchange(
     shared: &ManagerState,
     to: &ManagerName,
     request: HomeRequest,
@@ -61,9 +78,7 @@ pub(crate) async fn call(
         sender.check_receiver().await?;
     }
     match sender.request(None, Some(request)).await? {
-        TransferAnswer::Home(HomeAnswer::Refused(why)) => Err(format!(
-            "queue manager \"{to}\" refused. At \"{to}\", {why}"
-        )),
+        TransferAnswer::Home(refusal @ HomeAnswer::Refused(_)) => Ok(refusal),
         TransferAnswer::Home(answer) => {
             if is_step {
                 channel.note_forwarding();
@@ -100,6 +115,7 @@ pub(super) fn spawn(shared: &Arc<ManagerState>, queue: &QueueName, id: u64, has_
         queue: queue.clone(),
         rounds: Rounds::default(),
         keys_after: None,
+        doubted_parts: None,
         has_consumers,
     };
     beside_loop(shared, mover.run(id));
@@ -125,6 +141,8 @@ struct Mover {
     /// It stays `None` until the final phase of the move has committed a batch. Until then, keys
     /// from earlier puts may not be visible in the store, and a cursor could skip them.
     keys_after: Option<String>,
+    /// The number of parts that had been sent when their keys were last marked as doubtful.
+    doubted_parts: Option<u64>,
     has_consumers: bool,
 }
 
@@ -177,17 +195,7 @@ impl Mover {
             _ => self.part()?,
         };
         let request = HomeRequest::Step(self.queue.clone(), record.clone(), step);
-        let answer = call(&self.shared, &record.other, request).await;
-        let part = match answer.map_err(MoveDelay::Fault)? {
-            HomeAnswer::Taken(part) => Some(part),
-            HomeAnswer::Done => None,
-            HomeAnswer::Waits(why) => return Err(MoveDelay::Wait(why)),
-            _ => {
-                let why = "the other queue manager sent an unexpected response to a step of the \
-                     move; run the same version of oncue on both queue managers";
-                return Err(MoveDelay::Fault(why.to_owned()));
-            }
-        };
+        let part = self.send(record, request).await?;
         match (record.phase, &part) {
             (MovePhase::Copying, Some(part)) => {
                 let count = part.len() as u64;
@@ -207,6 +215,43 @@ impl Mover {
         self.advance(record, part, next).await?;
         self.keys_after = (record.phase == MovePhase::Switching).then_some(keys_after);
         Ok(())
+    }
+
+    /// Sends one step, and returns the messages that the destination reports it has taken.
+    async fn send(
+        &mut self,
+        record: &Move,
+        request: HomeRequest,
+    ) -> Result<Option<Vec<Shipped>>, MoveDelay> {
+        let answer = exchange(&self.shared, &record.other, request).await;
+        match answer.map_err(MoveDelay::Fault)? {
+            // The messages return over a channel, which does not tell this queue if they are lost.
+            HomeAnswer::Taken(part) if record.phase == MovePhase::Cancelling => {
+                self.doubt_keys(&part).await?;
+                Ok(Some(part))
+            }
+            HomeAnswer::Taken(part) => Ok(Some(part)),
+            HomeAnswer::Done => Ok(None),
+            HomeAnswer::Waits(why) => Err(MoveDelay::Wait(why)),
+            // A destination that disagrees about the move may have lost the earlier parts.
+            HomeAnswer::Refused(why) => {
+                if self.doubted_parts != Some(record.parts) {
+                    self.doubt_keys(&[]).await?;
+                    self.doubted_parts = Some(record.parts);
+                }
+                Err(MoveDelay::Fault(describe_refusal(&record.other, &why)))
+            }
+            _ => {
+                let why = "the other queue manager sent an unexpected response to a step of the \
+                     move; run the same version of oncue on both queue managers";
+                Err(MoveDelay::Fault(why.to_owned()))
+            }
+        }
+    }
+
+    async fn doubt_keys(&self, leaving: &[Shipped]) -> Result<(), MoveDelay> {
+        let marked = doubt_keys_of_departed(&self.shared, &self.queue, leaving).await;
+        marked.map_err(|error| MoveDelay::Fault(error.message))
     }
 
     fn depth(&self) -> u64 {

@@ -88,9 +88,7 @@ impl Sender<'_> {
 
     pub(super) async fn stop(&self, held: &[Message], stop: Stop) -> Result<(), ApiError> {
         // This must precede the alarm, which tells the operator to repeat the lost puts.
-        if matches!(stop.cause, StopCause::ReceiverRestored | StopCause::Gap) {
-            doubt_keys_sent_to(self.shared, &self.channel.name).await?;
-        }
+        doubt_keys_sent_to(self.shared, &self.channel.name, stop.cause).await?;
         let progress = Progress {
             stop: Some(stop),
             ..self.channel.progress()

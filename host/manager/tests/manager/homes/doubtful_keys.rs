@@ -45,10 +45,31 @@ fn a_queue_that_is_forced_back_doubts_the_keys_of_the_messages_that_left() {
 
 #[test]
 fn the_old_home_doubts_the_keys_that_left_once_the_new_home_has_lost_its_store() {
-    let mut net = move_half(super::outages::connected());
+    let mut net = half_moved();
     net.at[B] = Net::new().at.remove(B);
-    net.at[A].put("orders@b", "second");
-    net.until(|net| net.at[A].alarm("channel-stopped").is_some());
+    net.until(|net| net.home(A).sentence.contains("were sent"));
+    refused(put(&mut net, A, 0), "may have lost");
+}
+
+#[test]
+fn a_ping_that_reports_a_loss_doubts_the_keys_although_the_move_is_stopped() {
+    let mut net = move_half(super::outages::connected());
+    let handle = net.at[A].handle.clone();
+    net.at[A].ask(handle.channels().stop(to(B).to)).unwrap();
+    net.run(5);
+    net.at[B] = Net::new().at.remove(B);
+    net.run(5);
+    put(&mut net, A, 0).expect("no loss is known yet");
+    let ping = net.wait(async move { handle.channels().ping(to(B).to).await });
+    assert!(ping.unwrap().mismatch.is_some());
+    refused(put(&mut net, A, 0), "may have lost");
+}
+
+#[test]
+fn a_cancel_doubts_the_keys_of_the_messages_that_left() {
+    let mut net = half_moved();
+    net.order(A, cancel(A)).unwrap();
+    net.finish();
     refused(put(&mut net, A, 0), "may have lost");
 }
 
