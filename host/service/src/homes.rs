@@ -113,7 +113,7 @@ impl Session {
             }
             self.require(Right::Get, queue)?;
         }
-        if operation.effect() == Effect::Get {
+        if matches!(operation.effect(), Effect::Get | Effect::Settle) {
             home.reporter.track(queue, ForwardKind::Get);
         }
         Ok(Some(home))

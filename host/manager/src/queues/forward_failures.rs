@@ -25,7 +25,7 @@ const MAX_CAUSE: usize = 500;
 pub enum ForwardKind {
     /// A put of one message.
     Put,
-    /// A get, whether or not it returns a message.
+    /// A get, or a request on the lease that a get has returned.
     Get,
 }
 
@@ -86,7 +86,7 @@ impl ForwardFailures {
             }
             let requests = match kind {
                 ForwardKind::Put => "puts to",
-                ForwardKind::Get => "gets from",
+                ForwardKind::Get => "gets or acks on",
             };
             let text = texts.entry(queue.clone()).or_default();
             let separator = if text.is_empty() { "" } else { "; also, " };
