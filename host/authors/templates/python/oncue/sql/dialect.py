@@ -5,13 +5,14 @@ import math
 import re
 import weakref
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import datetime, time
 from decimal import Decimal
 from types import SimpleNamespace
 from typing import Any
 
 from sqlalchemy import event, exc, pool, types
 from sqlalchemy.dialects.postgresql import ARRAY, base, pg8000, pg_catalog, ranges
+from sqlalchemy.sql import operators
 
 from oncue import sql
 
@@ -37,8 +38,17 @@ IMPLIED = "/*implied*/"
 DECORATED = "/*decorated*/"
 # The largest fraction of such a `Decimal` that always counts as a rounding error.
 TINY = Decimal("1e-15")
-MARKS = f"{re.escape(IMPLIED)}|{re.escape(DECORATED)}"
+# The mark for a date whose time of day could change the result of an operator.
+ORDERED = "/*ordered*/"
+MARKS = "|".join(map(re.escape, (IMPLIED, DECORATED, ORDERED)))
 MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?({MARKS})(::[A-Z]+(?:\[\])?)")
+# A date that the handler has not cast itself.
+MARKED_DATE = re.compile(rf"(?:{MARKS})(?=::DATE(?! AS DATE\)))")
+FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv, operators.mod)
+ORDER_OPERATORS = (
+    *(operators.lt, operators.le, operators.gt, operators.ge),
+    *(operators.between_op, operators.not_between_op, operators.add, operators.sub),
+)
 
 
 def _without_limit(found: re.Match[str]) -> str:
@@ -47,12 +57,18 @@ def _without_limit(found: re.Match[str]) -> str:
 
 
 def _would_change(value: object, mark: str, cast: str) -> bool:
-    """Returns whether one of the narrowing casts would drop a fraction or a time of day."""
+    """Returns whether one of the narrowing casts would drop a fraction. Raises an error if it would
+    drop a time of day that the handler may have meant to compare."""
     if cast.endswith("[]"):
         items = value if isinstance(value, (list, tuple)) else ()
         return any(_would_change(it, mark, cast.removesuffix("[]")) for it in items)
     if cast == "::DATE":
-        return isinstance(value, datetime)
+        if mark == ORDERED and isinstance(value, datetime) and value.time() != time():
+            raise sql.DataError(
+                "a parameter of the type Date has a time of day, which could change the result; "
+                "pass value.date() to use its date, or give the parameter the type DateTime"
+            )
+        return False
     if isinstance(value, Decimal):
         # A quotient such as 100 / 3 is rounded to the precision of the context, and a subtraction
         # can leave nothing but that error.
@@ -64,7 +80,7 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     # The error of a float such as 1.15 * 100 is no fraction, and the column has rounded it too.
     tolerance = min(4 * math.ulp(value), 1e-6)
     if mark == DECORATED:
-        # The error of a difference is larger, but a small factor such as 1e-9 must not become 0.
+        # The error of a difference is larger, but a small value such as 1e-9 must not become 0.
         tolerance = min(max(4 * math.ulp(value), 1e-6), 0.1) if abs(value) > 0.5 else 5e-10
     return not math.isfinite(value) or abs(value - round(value)) > tolerance
 
@@ -103,6 +119,14 @@ class _Connection(sql.Connection):
 
 
 class _Compiler(base.PGCompiler):
+    def visit_binary(self, binary: Any, *arguments: Any, **options: Any) -> str:
+        """Adjusts the marks of the operands' casts to the operator."""
+        text: str = super().visit_binary(binary, *arguments, **options)
+        # No fraction of a factor is a rounding error, however small it is.
+        if binary.operator in FACTOR_OPERATORS:
+            return text.replace(DECORATED, IMPLIED)
+        return MARKED_DATE.sub(ORDERED, text) if binary.operator in ORDER_OPERATORS else text
+
     def render_bind_cast(self, type_: Any, dbapi_type: Any, sqltext: str) -> str:
         """Casts a parameter without changing its value. SQLAlchemy gives a parameter the type of
         the column next to it, which would round the rate in `price * rate` to the price's scale."""
