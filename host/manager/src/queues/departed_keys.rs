@@ -12,14 +12,17 @@ use super::ManagerState;
 use crate::contract::error::ApiError;
 use crate::contract::home::{PART_KEYS, Shipped};
 
-/// Marks the keys of the messages that unfinished moves have sent to `manager`, if the mismatch
-/// `cause` shows that `manager` has gone back to an earlier state.
+/// Marks the keys of the messages that unfinished moves have sent to `manager`, if `cause` is a
+/// mismatch between the two stores. A restore of this manager can hide one of `manager`.
 pub(crate) async fn doubt_keys_sent_to(
     shared: &ManagerState,
     manager: &ManagerName,
     cause: StopCause,
 ) -> Result<(), ApiError> {
-    if !matches!(cause, StopCause::ReceiverRestored | StopCause::Gap) {
+    if matches!(
+        cause,
+        StopCause::Operator | StopCause::WrongManager | StopCause::NameTaken
+    ) {
         return Ok(());
     }
     let moves = shared.homes.moves.read().clone();

@@ -217,7 +217,11 @@ impl Net {
 
     fn order(&mut self, site: usize, order: MoveOrder) -> Result<HomeView, ApiError> {
         let handle = self.at[site].handle.clone();
-        let mut asked = Box::pin(handle.homes().move_queue(name("q"), order));
+        self.wait(handle.homes().move_queue(name("q"), order))
+    }
+
+    fn wait<T>(&mut self, request: impl Future<Output = T>) -> T {
+        let mut asked = Box::pin(request);
         loop {
             match asked.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(answer) => return answer,
