@@ -311,6 +311,13 @@ fn each_use_of_a_timestamp_reads_the_same_value(scene: &Scene) {
             "{sql}"
         );
     }
+    let sql = format!("SELECT {local} >= $1 AND {local} < $1 + interval '1 day'");
+    let step = json!({ "sql": sql, "parameters": ["text:2026-01-01T00:00:00.000Z"] });
+    for (zone, outcome) in [("UTC", "ok"), ("Europe/Berlin", "42804")] {
+        let set = format!("SET LOCAL timezone = '{zone}'");
+        let report = scene.run(json!(["@begin", set, step, "@rollback"]));
+        assert_eq!(errors(&report), ["ok", "ok", outcome, "ok"]);
+    }
     let sql = format!("SELECT {zoned} < $1, {local} < $1");
     let step = json!({ "sql": sql, "parameters": [value] });
     let report = scene.run(json!(["@begin", step, "SELECT 1", "@rollback", "SELECT 1"]));

@@ -5,7 +5,7 @@
 //! has lost the local date and time. The text of the statement does not show which types its uses
 //! expect, so the server describes a copy in which each use has a parameter of its own.
 
-use oncue_core::sql::{SqlError, Value};
+use oncue_core::sql::{Scalar, SqlError, Value};
 
 use super::inference::{DATATYPE_MISMATCH, TEXT_TYPES, has_offset, scalars};
 use super::placeholder::{Position, scan};
@@ -17,6 +17,9 @@ const ANALYSIS_ERRORS: &str = "42";
 
 /// The ids of `date` and `timestamp`, and of their arrays, in `pg_type`.
 const ZONELESS_TYPES: [u32; 4] = [1082, 1114, 1182, 1115];
+
+/// The room for the name of a time zone in a result, in bytes.
+const TIME_ZONE_BYTES: usize = 512;
 
 impl OpenTransaction {
     /// Returns an error if `statement`, which has just run with the parameter types `inferred`,
@@ -43,8 +46,12 @@ impl OpenTransaction {
             added,
             unchecked,
         } = separate(statement, &chosen);
-        // Once the offset is gone, no use may be taken on trust.
-        if let Some(&at) = (unchecked.iter()).find(|at| ZONELESS_TYPES.contains(&inferred[**at])) {
+        // Once the offset is gone, no use may be taken on trust, unless every time zone is UTC.
+        let zoneless = (unchecked.into_iter()).filter(|at| ZONELESS_TYPES.contains(&inferred[*at]));
+        let is_utc = |at: &usize| scalars(&values[*at]).iter().all(is_in_utc);
+        if let Some(at) = zoneless.min_by_key(is_utc)
+            && !(is_utc(&at) && self.is_session_in_utc().await?)
+        {
             return Ok(Some(mixed_uses(&values[at], at + 1)));
         }
         if added.is_empty() {
@@ -67,6 +74,21 @@ impl OpenTransaction {
         let mixed = added.into_iter().zip(chosen.len()..).find(differs);
         Ok(mixed.map(|(original, _)| mixed_uses(&values[original], original + 1)))
     }
+
+    async fn is_session_in_utc(&mut self) -> Result<bool, Failure> {
+        self.for_call()?.query("SHOW TimeZone", &[], 0)?;
+        let reply = self.exchange(0, TIME_ZONE_BYTES).await?;
+        let zone = super::text(reply.results.last(), 0)?;
+        Ok(zone.is_some_and(|it| matches!(it.trim_start_matches("Etc/"), "UTC" | "GMT")))
+    }
+}
+
+/// Returns whether `scalar` is the text of a timestamp whose offset is zero.
+fn is_in_utc(scalar: &Scalar) -> bool {
+    let follows_digit = |rest: &str| rest.ends_with(|it: char| it.is_ascii_digit());
+    let ends_with = |text: &str, zone| text.strip_suffix(zone).is_some_and(follows_digit);
+    let mut zones = ["Z", "+00", "+00:00"].into_iter();
+    matches!(scalar, Scalar::Text(text) if zones.any(|it| ends_with(text, it)))
 }
 
 fn mixed_uses(value: &Value, number: usize) -> SqlError {
