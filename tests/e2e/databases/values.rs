@@ -318,6 +318,13 @@ fn each_use_of_a_timestamp_reads_the_same_value(scene: &Scene) {
         let report = scene.run(json!(["@begin", set, step, "@rollback"]));
         assert_eq!(errors(&report), ["ok", "ok", outcome, "ok"]);
     }
+    for rest in ["to_json($1)", "($1 + interval '1 day') AT TIME ZONE 'CET'"] {
+        let report = run(
+            &format!("SELECT {local} < $1, {rest}"),
+            "text:2026-01-01T00:00:00Z",
+        );
+        assert_eq!(report["error"], "42804", "{rest}");
+    }
     let sql = format!("SELECT {zoned} < $1, {local} < $1");
     let step = json!({ "sql": sql, "parameters": [value] });
     let report = scene.run(json!(["@begin", step, "SELECT 1", "@rollback", "SELECT 1"]));

@@ -45,12 +45,13 @@ impl OpenTransaction {
             text,
             added,
             unchecked,
+            only_shifts,
         } = separate(statement, &chosen);
-        // Once the offset is gone, no use may be taken on trust, unless every time zone is UTC.
+        // Once the offset is gone, no use may be taken on trust, except for a sum in UTC.
         let zoneless = (unchecked.into_iter()).filter(|at| ZONELESS_TYPES.contains(&inferred[*at]));
         let is_utc = |at: &usize| scalars(&values[*at]).iter().all(is_in_utc);
         if let Some(at) = zoneless.min_by_key(is_utc)
-            && !(is_utc(&at) && self.is_session_in_utc().await?)
+            && !(only_shifts && is_utc(&at) && self.is_session_in_utc().await?)
         {
             return Ok(Some(mixed_uses(&values[at], at + 1)));
         }

@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 
-use super::placeholder::{Position, is_any, tokens, uses};
+use super::placeholder::{Position, Use, is_any, tokens, uses};
 
 const COMPARISONS: [&str; 4] = ["=", "<", ">", "!"];
 
@@ -20,6 +20,8 @@ pub(super) struct Separated {
     pub(super) added: Vec<usize>,
     /// The index of the parameter for each use that may expect a type but has no new placeholder.
     pub(super) unchecked: Vec<usize>,
+    /// Whether those uses are all sums or differences, in a statement that names no time zone.
+    pub(super) only_shifts: bool,
 }
 
 /// Returns the `AND` of a `BETWEEN`, given the tokens that follow that keyword.
@@ -89,14 +91,14 @@ pub(super) fn separate(sql: &str, chosen: &[bool]) -> Separated {
     let ands = betweens.filter_map(|at| Some(and_of(&tokens[at + 1..])?.as_ptr()));
     let ands = HashSet::from_iter(ands);
     let (is_grouped, mut edits, mut added) = (may_be_grouped(&tokens), Vec::new(), Vec::new());
-    let mut unchecked = Vec::new();
+    let mut unchecked: Vec<Use<'_>> = Vec::new();
     for it in uses(&tokens, chosen.len()) {
         let after = &tokens[it.at + 1..];
         if !chosen[it.index] || is_null_test(after) {
             continue;
         }
         if is_grouped[it.at] {
-            unchecked.push(it.index);
+            unchecked.push(it);
             continue;
         }
         let mut placeholder = || {
@@ -121,14 +123,18 @@ pub(super) fn separate(sql: &str, chosen: &[bool]) -> Separated {
         } else if is_compared(&tokens, it.at, &ands) {
             edits.push((tokens[it.at], placeholder()));
         } else {
-            unchecked.push(it.index);
+            unchecked.push(it);
         }
     }
     let text = replaced(sql, edits);
     Separated {
         text,
         added,
-        unchecked,
+        only_shifts: unchecked
+            .iter()
+            .all(|it| it.position == Position::Arithmetic)
+            && !tokens.iter().any(|it| is_any(it, &["zone", "timezone"])),
+        unchecked: unchecked.iter().map(|it| it.index).collect(),
     }
 }
 
