@@ -12,7 +12,7 @@ from typing import Any
 
 from sqlalchemy import event, exc, pool, types
 from sqlalchemy.dialects.postgresql import ARRAY, base, pg8000, pg_catalog, ranges
-from sqlalchemy.sql import operators
+from sqlalchemy.sql import elements, operators
 
 from oncue import sql
 
@@ -41,10 +41,11 @@ TINY = Decimal("1e-15")
 # The mark for a date whose time of day could change the result of an operator.
 ORDERED = "/*ordered*/"
 MARKS = "|".join(map(re.escape, (IMPLIED, DECORATED, ORDERED)))
-MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?({MARKS})(::[A-Z]+(?:\[\])?)")
-# A date that the handler has not cast itself.
-MARKED_DATE = re.compile(rf"(?:{MARKS})(?=::DATE(?! AS DATE\)))")
-FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv, operators.mod)
+# An additional mark within `//`, which SQLAlchemy renders as `/` if it expects two integers.
+WHOLE = "/*whole*/"
+MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?({re.escape(WHOLE)})?({MARKS})(::[A-Z]+(?:\[\])?)")
+INTEGER_MARK = re.compile(rf"(?<!{re.escape(WHOLE)})(?=(?:{MARKS})::[A-Z]*INT)")
+FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv)
 ORDER_OPERATORS = (
     *(operators.lt, operators.le, operators.gt, operators.ge),
     *(operators.between_op, operators.not_between_op, operators.add, operators.sub),
@@ -85,6 +86,17 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     return not math.isfinite(value) or abs(value - round(value)) > tolerance
 
 
+def _operands(element: Any) -> list[Any]:
+    """Returns the expressions that `element` only wraps or lists, such as the bounds of BETWEEN."""
+    if isinstance(element, elements.Grouping):
+        return _operands(element.element)
+    if isinstance(element, elements.TypeCoerce):
+        return [element.typed_expression]
+    if isinstance(element, (elements.ExpressionClauseList, elements.ClauseList)):
+        return [it for clause in element.clauses for it in _operands(clause)]
+    return [element]
+
+
 def _note_proxy(connection: Any, _record: object, proxy: object) -> None:
     """Lets a connection keep its proxy alive during a transaction. The hook `do_begin` would miss
     the statements of a raw cursor, which SQLAlchemy never sees."""
@@ -111,8 +123,13 @@ class _Connection(sql.Connection):
         values = parameters if isinstance(parameters, Mapping) else {}
 
         def resolve(found: re.Match[str]) -> str:
-            placeholder, name, mark, cast = found.groups("")
+            placeholder, name, is_whole, mark, cast = found.groups("")
             is_lossy = _would_change(values.get(name), mark, cast)
+            if is_lossy and is_whole:
+                raise sql.DataError(
+                    "an integer parameter in a floor division (//) has a fraction; give the "
+                    "parameter the type Numeric, or use func.floor(a / b)"
+                )
             return placeholder if is_lossy else placeholder + cast
 
         return super()._run(MARKED_CAST.sub(resolve, statement), parameters)
@@ -120,12 +137,33 @@ class _Connection(sql.Connection):
 
 class _Compiler(base.PGCompiler):
     def visit_binary(self, binary: Any, *arguments: Any, **options: Any) -> str:
-        """Adjusts the marks of the operands' casts to the operator."""
+        """Tells `visit_bindparam` which parameters are this operator's own operands."""
+        operands = _operands(binary.left) + _operands(binary.right)
+        options["operation"] = (binary.operator, operands)
         text: str = super().visit_binary(binary, *arguments, **options)
+        if binary.operator is operators.floordiv and not text.startswith("FLOOR("):
+            return INTEGER_MARK.sub(WHOLE, text)
+        return text
+
+    def visit_bindparam(self, bindparam: Any, *arguments: Any, **options: Any) -> str:
+        """Adjusts the mark of an operand's cast to its operator."""
+        text: str = super().visit_bindparam(bindparam, *arguments, **options)
+        operator, operands = options.get("operation", (None, ()))
+        if not any(it is bindparam for it in operands):
+            return text
         # No fraction of a factor is a rounding error, however small it is.
-        if binary.operator in FACTOR_OPERATORS:
+        if operator in FACTOR_OPERATORS:
             return text.replace(DECORATED, IMPLIED)
-        return MARKED_DATE.sub(ORDERED, text) if binary.operator in ORDER_OPERATORS else text
+        if operator in ORDER_OPERATORS:
+            return re.sub(f"(?:{MARKS})(?=::DATE)", ORDERED, text)
+        return text
+
+    def visit_expression_clauselist(self, clauselist: Any, **options: Any) -> str:
+        """Does the same for `a * b * c`, which SQLAlchemy flattens into one list."""
+        if clauselist.operator in FACTOR_OPERATORS + ORDER_OPERATORS:
+            options["operation"] = (clauselist.operator, _operands(clauselist))
+        text: str = super().visit_expression_clauselist(clauselist, **options)
+        return text
 
     def render_bind_cast(self, type_: Any, dbapi_type: Any, sqltext: str) -> str:
         """Casts a parameter without changing its value. SQLAlchemy gives a parameter the type of
