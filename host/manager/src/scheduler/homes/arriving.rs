@@ -41,6 +41,16 @@ fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
     )
 }
 
+/// Explains why a store that was restored or repaired does not confirm the last part of a move.
+fn may_lack_last_part(queue: &QueueName) -> String {
+    format!(
+        "the store was restored or repaired after it had received the last messages, so it cannot \
+         confirm them, and the source keeps its copies. Choose either queue manager as the queue's \
+         HOME, and run \"oncue queue move {queue} --to HOME --force\" at both. Up to \
+         {PART_MESSAGES} messages can then be duplicated"
+    )
+}
+
 /// Returns the error text for a cancel that cannot send back all the messages that had arrived.
 fn may_not_return(queue: &QueueName) -> String {
     format!(
@@ -175,6 +185,10 @@ impl Manager {
             }
             MoveStep::Part(_, unit) if canary("move-part-taken-twice") && is_ahead => {
                 (work, answer) = (unit, HomeAnswer::Taken(row.last.clone()));
+            }
+            // The source still has this part, and its copies may be the only intact ones.
+            _ if is_ahead && was_repaired => {
+                return at_once(HomeAnswer::Refused(may_lack_last_part(queue)));
             }
             _ if is_ahead => return at_once(HomeAnswer::Taken(row.last)),
             _ if mine.parts != theirs.parts => {

@@ -108,7 +108,10 @@ fn the_key_of_a_non_persistent_message_stays_non_persistent_after_a_move() {
 
 /// Returns managers in the middle of a move, whose new home B has just been repaired.
 fn repaired() -> Net {
-    let mut net = half_moved();
+    repair_new_home(half_moved())
+}
+
+fn repair_new_home(mut net: Net) -> Net {
     net.crash(B);
     // This store cannot be repaired, so the test changes the id that the move has recorded for it.
     let records = net.at[B].memory.recovered().records;
@@ -139,4 +142,17 @@ fn a_new_home_that_was_repaired_during_the_move_refuses_a_cancel() {
     net.order(A, cancel(A)).unwrap();
     net.run(40);
     assert!(net.home(A).sentence.contains("may be lost"));
+}
+
+#[test]
+fn a_repaired_new_home_does_not_confirm_a_part_that_the_source_still_has() {
+    let mut net = Net::new();
+    put(&mut net, A, 0).unwrap();
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.at[B].depth("q") == 1);
+    net.crash(A);
+    let mut net = repair_new_home(net);
+    net.run(20);
+    assert!(net.home(A).sentence.contains("keeps its copies"));
+    assert_eq!(net.at[A].depth("q"), 1);
 }
