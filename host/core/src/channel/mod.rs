@@ -343,7 +343,8 @@ impl Progress {
             true => {
                 " Requests and queues that were passed on after the receiver's backup are lost \
                  too, and are in no batch. Forwarded requests are refused until the reset. Then \
-                 repeat a lost one with its ORIGINAL idempotency key."
+                 repeat a lost single put with its ORIGINAL idempotency key. A moved message that \
+                 first arrived over a channel needs a new key."
             }
             false => "",
         };
@@ -365,7 +366,8 @@ pub fn describe_other_home(peer: &ManagerName) -> String {
          leads to a copy. Forwarded requests are refused. If the URL or the receiver's volume is \
          wrong, correct it and start the channel. Otherwise, the receiver may have lost requests \
          and queues that it had accepted. Run \"oncue channel reset {peer}\", then repeat each \
-         lost put with its ORIGINAL idempotency key"
+         lost single put with its ORIGINAL idempotency key. A moved message that first arrived \
+         over a channel needs a new key"
     )
 }
 
