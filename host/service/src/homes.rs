@@ -113,8 +113,10 @@ impl Session {
             }
             self.require(Right::Get, queue)?;
         }
-        if matches!(operation.effect(), Effect::Get | Effect::Settle) {
-            home.reporter.track(queue, ForwardKind::Get);
+        match operation.effect() {
+            Effect::Get => home.reporter.track(queue, ForwardKind::Get),
+            Effect::Settle => home.reporter.track(queue, ForwardKind::Settle),
+            _ => {}
         }
         Ok(Some(home))
     }

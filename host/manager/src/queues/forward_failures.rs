@@ -20,13 +20,15 @@ const REPORTED_FOR: Millis = 3_600_000;
 /// The maximum length of a cause, in characters. The cause may come from another machine.
 const MAX_CAUSE: usize = 500;
 
-/// A kind of request that is tracked by itself, because it needs its own right at the home.
+/// A kind of request that is tracked by itself, so that other kinds do not hide its failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ForwardKind {
     /// A put of one message.
     Put,
-    /// A get, or a request on the lease that a get has returned.
+    /// A get, whether or not it returns a message.
     Get,
+    /// An ack, or another request on a lease.
+    Settle,
 }
 
 /// Consecutive failures of one kind of request for one queue.
@@ -39,7 +41,7 @@ struct Failures {
     is_lasting: bool,
 }
 
-/// The failures since the last success, for at most two kinds of request per remote queue.
+/// The failures since the last success, for each kind of request and each remote queue.
 #[derive(Default)]
 pub(crate) struct ForwardFailures(Mutex<BTreeMap<(QueueName, ForwardKind), Failures>>);
 
@@ -86,7 +88,8 @@ impl ForwardFailures {
             }
             let requests = match kind {
                 ForwardKind::Put => "puts to",
-                ForwardKind::Get => "gets or acks on",
+                ForwardKind::Get => "gets from",
+                ForwardKind::Settle => "acks on",
             };
             let text = texts.entry(queue.clone()).or_default();
             let separator = if text.is_empty() { "" } else { "; also, " };
