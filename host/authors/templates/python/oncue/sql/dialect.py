@@ -50,6 +50,11 @@ ORDER_OPERATORS = (
     *(operators.lt, operators.le, operators.gt, operators.ge),
     *(operators.between_op, operators.not_between_op, operators.add, operators.sub),
 )
+# The operators that `column.op(...)` can also express, by their effect on a cast.
+CUSTOM_OPERATORS = {
+    **dict.fromkeys(("*", "/"), operators.mul),
+    **dict.fromkeys(("<", "<=", ">", ">=", "+", "-"), operators.lt),
+}
 
 
 def _without_limit(found: re.Match[str]) -> str:
@@ -151,6 +156,7 @@ class _Compiler(base.PGCompiler):
         operator, operands = options.get("operation", (None, ()))
         if not any(it is bindparam for it in operands):
             return text
+        operator = CUSTOM_OPERATORS.get(getattr(operator, "opstring", ""), operator)
         # No fraction of a factor is a rounding error, however small it is.
         if operator in FACTOR_OPERATORS:
             return text.replace(DECORATED, IMPLIED)
