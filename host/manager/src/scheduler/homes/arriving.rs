@@ -3,7 +3,7 @@
 
 use oncue_core::canary::canary;
 use oncue_core::definition::Delivery;
-use oncue_core::home::{Move, MovePhase, Needs};
+use oncue_core::home::{Move, MovePhase, Needs, PART_MESSAGES};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, Unit};
@@ -44,8 +44,8 @@ fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
 /// Explains why a store that was restored or repaired does not confirm the last part of a move.
 fn may_lack_last_part(queue: &QueueName) -> String {
     format!(
-        "the store was restored or repaired after it had received the last messages, so it cannot \
-         confirm them, and the source keeps its copies. Choose either queue manager as the queue's \
+        "the store was restored or repaired during the move, so it cannot confirm the last \
+         messages, and the source keeps its copies. Choose either queue manager as the queue's \
          HOME, and run \"oncue queue move {queue} --to HOME --force\" at both. Up to \
          {PART_MESSAGES} messages can then be duplicated"
     )
