@@ -311,6 +311,8 @@ pub struct HomeChange<'a> {
     /// Whether earlier puts have yet to reach the queue manager that currently stores the queue.
     /// They may be unsent or uncommitted.
     pub has_puts_under_way: bool,
+    /// Whether the local manager would confirm the repeat of a put whose message has moved away.
+    pub has_departed_keys: bool,
 }
 
 impl HomeChange<'_> {
@@ -338,6 +340,11 @@ impl HomeChange<'_> {
                 "cannot change directly, because queue manager \"{before}\" stores the queue now, \
                  and the messages there would be left behind. Move the queue instead: run \"oncue \
                  queue move {queue} --to {own}\" on queue manager \"{before}\""
+            ),
+            (Some(_), None) if self.has_departed_keys => format!(
+                "cannot change directly, because this queue manager still has the idempotency keys \
+                 of messages that have moved away, and would skip their repeats. Run \"oncue queue \
+                 move {queue} --to {own} --force\" instead"
             ),
             (Some(before), Some(_)) if self.has_puts_under_way => format!(
                 "(the queue manager that stores the queue) cannot change yet. Earlier messages are \

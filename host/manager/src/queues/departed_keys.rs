@@ -6,11 +6,24 @@
 
 use oncue_core::channel::StopCause;
 use oncue_core::names::{ManagerName, QueueName};
-use oncue_core::unit_of_work::{Adopted, DOUBTFUL_DIGEST, Unit};
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{Adopted, DOUBTFUL_DIGEST, Unit, UsedKey};
 
 use super::ManagerState;
 use crate::contract::error::ApiError;
 use crate::contract::home::{PART_KEYS, Shipped};
+
+/// Returns whether a put with the key `used` would be confirmed as a repeat.
+fn is_trusted(used: &UsedKey, now: Timestamp) -> bool {
+    used.key.until > now && used.key.body_digest != Some(DOUBTFUL_DIGEST)
+}
+
+/// Returns false only if `queue` certainly has no trusted key. Reads one page, so that the
+/// scheduler can call it.
+pub(crate) fn may_have_trusted_keys(shared: &ManagerState, queue: &QueueName) -> bool {
+    let (page, now) = (shared.store.keys(queue, "", PART_KEYS), shared.now());
+    !page.is_ok_and(|page| page.len() < PART_KEYS && !page.iter().any(|it| is_trusted(it, now)))
+}
 
 /// Marks the keys of the messages that unfinished moves have sent to `manager`, if `cause` is a
 /// mismatch between the two stores. A restore of this manager can hide one of `manager`.
@@ -53,9 +66,10 @@ pub(crate) async fn doubt_keys_of_departed(
         after = page.get(PART_KEYS - 1).map(|used| used.key.key.clone());
         let (now, mut adopted) = (shared.now(), Adopted::default());
         for mut used in page {
-            let is_trusted = used.key.until > now && used.key.body_digest != Some(DOUBTFUL_DIGEST);
             let is_leaving = || leaving.iter().any(|it| it.0 == used.id);
-            if is_trusted && (is_leaving() || shared.store.find(queue, used.id)?.is_none()) {
+            if is_trusted(&used, now)
+                && (is_leaving() || shared.store.find(queue, used.id)?.is_none())
+            {
                 used.key.body_digest = Some(DOUBTFUL_DIGEST);
                 adopted.keys.push((queue.clone(), used));
             }

@@ -13,6 +13,7 @@ use oncue_core::trigger::{ConditionSource, HoldReason, Verdict};
 use crate::contract::channel::BATCH_BYTES;
 use crate::queues::ManagerState;
 use crate::queues::channel::blocked_groups::any_outgoing_blocker;
+use crate::queues::departed_keys::may_have_trusted_keys;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::task_table::ActiveTask;
@@ -123,6 +124,8 @@ pub(crate) fn home_fault(
         is_moving: cx.shared.homes.move_of(queue).is_some(),
         depth: cx.shared.queue_state(queue)?.depth(),
         is_connected: channel.is_some(),
+        has_departed_keys: before.home_elsewhere(own).is_some()
+            && may_have_trusted_keys(&cx.shared, queue),
         could_move: before.home.is_some()
             && (after.home.as_ref()).is_some_and(|home| cx.shared.channels.get(home).is_some()),
         has_puts_under_way: channel.is_some_and(|it| {

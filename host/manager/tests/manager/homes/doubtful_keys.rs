@@ -156,3 +156,16 @@ fn a_repaired_new_home_does_not_confirm_a_part_that_the_source_still_has() {
     assert!(net.home(A).sentence.contains("keeps its copies"));
     assert_eq!(net.at[A].depth("q"), 1);
 }
+
+#[test]
+fn a_definition_does_not_bring_a_queue_back_while_the_keys_of_its_moved_messages_last() {
+    let mut net = Net::new();
+    put(&mut net, A, 0).unwrap();
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    let handle = net.at[A].handle.clone();
+    net.at[A].ask(handle.channels().delete(to(B).to)).unwrap();
+    refused(net.at[A].try_define("q", &[("home", "a")]), "--force");
+    net.at[A].advance(3_600_000);
+    net.at[A].define("q", &[("home", "a")]);
+}
