@@ -172,6 +172,12 @@ impl Homes<'_> {
         if order.force && order.to.as_str() == self.shared.name {
             doubt_keys_of_departed(self.shared, &queue, &[]).await?;
         }
+        if !order.force
+            && self.elsewhere(&queue).as_ref() == Some(&order.to)
+            && self.shared.homes.move_of(&queue).is_none()
+        {
+            self.confirm_home(&queue, &order.to).await?;
+        }
         let mut agreement = None;
         loop {
             let agreed = agreement.take();
@@ -192,6 +198,23 @@ impl Homes<'_> {
                 ApiError::restricted(Code::MoveRefused, summary, text)
             })?);
         }
+    }
+
+    /// Fails unless `home` confirms that it stores `queue`. The local record is outdated if the
+    /// queue has moved on from there.
+    async fn confirm_home(self, queue: &QueueName, home: &ManagerName) -> Result<(), ApiError> {
+        let cause = match call(self.shared, home, HomeRequest::Claims(vec![queue.clone()])).await {
+            Ok(HomeAnswer::Disputed(stored)) if stored.contains(queue) => return Ok(()),
+            Ok(_) => "the queue may have moved on".to_owned(),
+            Err(why) => why,
+        };
+        let summary = format!(
+            "nothing was moved. This queue manager's record says that \"{home}\" stores queue \
+             \"{queue}\", but \"{home}\" has not confirmed it. Run \"oncue queue home {queue}\" \
+             there, and send the command to the queue's current home"
+        );
+        let text = format!("{summary}. Cause: {cause}");
+        Err(ApiError::restricted(Code::HomeElsewhere, summary, text))
     }
 
     async fn ask_new_home(

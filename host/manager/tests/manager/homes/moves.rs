@@ -494,3 +494,12 @@ fn an_expired_dead_letter_does_not_reach_the_handler_at_the_new_home() {
     assert_eq!(net.at[B].run_all(), ["fresh"]);
     assert_eq!(net.at[A].bodies(DEAD), ["expired"]);
 }
+
+#[test]
+fn a_move_to_the_recorded_home_succeeds_only_if_that_manager_stores_the_queue() {
+    let mut net = Net::new();
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    net.order(A, to(B)).expect("a repeated command");
+    super::refused(net.order(super::C, to(A)), "has not confirmed");
+}
