@@ -339,6 +339,18 @@ impl<'a> Forward<'a> {
         ))
     }
 
+    /// Reports an error from the queue's home to the alarm `forwarding-failing`.
+    fn report_refusal(&self, code: Code, detail: &str) {
+        match code {
+            // The outage may have outlasted the lease, so that no retry of the ack can succeed.
+            Code::UnknownLease => self.to.reporter.succeeded(),
+            // A client can fake a loop with this header. The first manager reports a real one.
+            Code::HomeDisputed if self.parts.headers.contains_key(VIA) => {}
+            _ if is_outage(code) => self.to.reporter.failed(&format!("it replied: {detail}")),
+            _ => {}
+        }
+    }
+
     /// Converts an error from the remote queue manager that stores the queue into the error for
     /// this host's client.
     fn translate(&self, refusal: Refusal) -> Problem {
@@ -348,9 +360,7 @@ impl<'a> Forward<'a> {
             faults,
         } = refusal;
         let (queue, home) = (&self.to.queue, &self.to.manager);
-        if is_outage(code) {
-            self.to.reporter.failed(&format!("it replied: {detail}"));
-        }
+        self.report_refusal(code, &detail);
         match code {
             _ if self.to.is_repeat_only && faults.iter().any(|it| it.path == REPEAT_ONLY) => {
                 Problem::new(
