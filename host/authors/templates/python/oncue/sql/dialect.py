@@ -12,7 +12,7 @@ from typing import Any
 
 from sqlalchemy import event, exc, pool, types
 from sqlalchemy.dialects.postgresql import ARRAY, base, pg8000, pg_catalog, ranges
-from sqlalchemy.sql import elements, operators
+from sqlalchemy.sql import operators
 
 from oncue import sql
 
@@ -41,10 +41,14 @@ TINY = Decimal("1e-15")
 # The mark for a date whose time of day could change the result of an operator.
 ORDERED = "/*ordered*/"
 MARKS = "|".join(map(re.escape, (IMPLIED, DECORATED, ORDERED)))
-# An additional mark within `//`, which SQLAlchemy renders as `/` if it expects two integers.
-WHOLE = "/*whole*/"
-MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?({re.escape(WHOLE)})?({MARKS})(::[A-Z]+(?:\[\])?)")
-INTEGER_MARK = re.compile(rf"(?<!{re.escape(WHOLE)})(?=(?:{MARKS})::[A-Z]*INT)")
+MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?({MARKS})(::[A-Z]+(?:\[\])?)")
+# SQLAlchemy renders `a // b` as `a / b` if it expects integers. The marks of such a division map to
+# that form, and to one that also gives an integer if a parameter has a fraction.
+DIVISION = {
+    "/*divide*/": ("", "CAST(DIV("),
+    " /*by*/ / ": (" / ", ", "),
+    "/*divided*/": ("", ") AS BIGINT)"),
+}
 FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv)
 ORDER_OPERATORS = (
     *(operators.lt, operators.le, operators.gt, operators.ge),
@@ -91,17 +95,6 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     return not math.isfinite(value) or abs(value - round(value)) > tolerance
 
 
-def _operands(element: Any) -> list[Any]:
-    """Returns the expressions that `element` only wraps or lists, such as the bounds of BETWEEN."""
-    if isinstance(element, elements.Grouping):
-        return _operands(element.element)
-    if isinstance(element, elements.TypeCoerce):
-        return [element.typed_expression]
-    if isinstance(element, (elements.ExpressionClauseList, elements.ClauseList)):
-        return [it for clause in element.clauses for it in _operands(clause)]
-    return [element]
-
-
 def _note_proxy(connection: Any, _record: object, proxy: object) -> None:
     """Lets a connection keep its proxy alive during a transaction. The hook `do_begin` would miss
     the statements of a raw cursor, which SQLAlchemy never sees."""
@@ -126,49 +119,59 @@ class _Connection(sql.Connection):
         """Removes each marked cast that would change its parameter. The compiler cannot decide
         this, because a compiled statement is cached and run with many values."""
         values = parameters if isinstance(parameters, Mapping) else {}
+        has_fraction = False
 
         def resolve(found: re.Match[str]) -> str:
-            placeholder, name, is_whole, mark, cast = found.groups("")
+            nonlocal has_fraction
+            placeholder, name, mark, cast = found.groups("")
             is_lossy = _would_change(values.get(name), mark, cast)
-            if is_lossy and is_whole:
-                raise sql.DataError(
-                    "an integer parameter in a floor division (//) has a fraction; give the "
-                    "parameter the type Numeric, or use func.floor(a / b)"
-                )
+            has_fraction |= is_lossy
             return placeholder if is_lossy else placeholder + cast
 
-        return super()._run(MARKED_CAST.sub(resolve, statement), parameters)
+        statement = MARKED_CAST.sub(resolve, statement)
+        for mark, forms in DIVISION.items():
+            statement = statement.replace(mark, forms[has_fraction])
+        return super()._run(statement, parameters)
 
 
 class _Compiler(base.PGCompiler):
+    """Passes the nearest enclosing operator to each parameter, in the option `used_by`."""
+
     def visit_binary(self, binary: Any, *arguments: Any, **options: Any) -> str:
-        """Tells `visit_bindparam` which parameters are this operator's own operands."""
-        operands = _operands(binary.left) + _operands(binary.right)
-        options["operation"] = (binary.operator, operands)
+        options["used_by"] = binary.operator
         text: str = super().visit_binary(binary, *arguments, **options)
-        if binary.operator is operators.floordiv and not text.startswith("FLOOR("):
-            return INTEGER_MARK.sub(WHOLE, text)
         return text
 
-    def visit_bindparam(self, bindparam: Any, *arguments: Any, **options: Any) -> str:
-        """Adjusts the mark of an operand's cast to its operator."""
-        text: str = super().visit_bindparam(bindparam, *arguments, **options)
-        operator, operands = options.get("operation", (None, ()))
-        if not any(it is bindparam for it in operands):
+    def visit_expression_clauselist(self, clauselist: Any, **options: Any) -> str:
+        # SQLAlchemy flattens `a * b * c` into one list. The bounds of BETWEEN are a list too.
+        if clauselist.operator is not operators.and_:
+            options["used_by"] = clauselist.operator
+        text: str = super().visit_expression_clauselist(clauselist, **options)
+        return text
+
+    def visit_cast(self, cast: Any, **options: Any) -> str:
+        options["used_by"] = None
+        text: str = super().visit_cast(cast, **options)
+        return text
+
+    def visit_floordiv_binary(self, binary: Any, operator: Any, **options: Any) -> str:
+        operands = (binary.left, binary.right)
+        if any(it.type._type_affinity is not types.Integer for it in operands):
+            text: str = super().visit_floordiv_binary(binary, operator, **options)
             return text
+        (left, right), (start, middle, end) = operands, DIVISION
+        return start + self.process(left, **options) + middle + self.process(right, **options) + end
+
+    def visit_bindparam(self, bindparam: Any, *arguments: Any, **options: Any) -> str:
+        """Adjusts the mark of a parameter's cast to its operator."""
+        text: str = super().visit_bindparam(bindparam, *arguments, **options)
+        operator = options.get("used_by")
         operator = CUSTOM_OPERATORS.get(getattr(operator, "opstring", ""), operator)
         # No fraction of a factor is a rounding error, however small it is.
         if operator in FACTOR_OPERATORS:
             return text.replace(DECORATED, IMPLIED)
         if operator in ORDER_OPERATORS:
             return re.sub(f"(?:{MARKS})(?=::DATE)", ORDERED, text)
-        return text
-
-    def visit_expression_clauselist(self, clauselist: Any, **options: Any) -> str:
-        """Does the same for `a * b * c`, which SQLAlchemy flattens into one list."""
-        if clauselist.operator in FACTOR_OPERATORS + ORDER_OPERATORS:
-            options["operation"] = (clauselist.operator, _operands(clauselist))
-        text: str = super().visit_expression_clauselist(clauselist, **options)
         return text
 
     def render_bind_cast(self, type_: Any, dbapi_type: Any, sqltext: str) -> str:
