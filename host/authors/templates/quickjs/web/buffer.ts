@@ -24,10 +24,12 @@ const encoder = new TextEncoder();
 const utf8 = new TextDecoder("utf-8", { ignoreBOM: true });
 
 Object.assign(Buffer, {
-  from: (value: unknown, encoding: unknown, length: unknown): Buffer =>
-    typeof value === "string" && (typeof encoding !== "string" || isUtf8(encoding))
+  // Some packages call `new Buffer.from`, which an arrow function or a method would refuse.
+  from: function (value: unknown, encoding: unknown, length: unknown): Buffer {
+    return typeof value === "string" && (typeof encoding !== "string" || isUtf8(encoding))
       ? from(encoder.encode(value))
-      : Reflect.apply(from, Buffer, [value, decoder(encoding), length]),
+      : Reflect.apply(from, Buffer, [value, decoder(encoding), length]);
+  },
   byteLength: (value: unknown, encoding: unknown): number =>
     typeof value === "string" && isUtf8(encoding)
       ? encoder.encode(value).length
