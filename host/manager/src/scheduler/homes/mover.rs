@@ -43,7 +43,8 @@ pub(crate) async fn call(
     to: &ManagerName,
     request: HomeRequest,
 ) -> Result<HomeAnswer, String> {
-    match exchange(shared, to, request).await? {
+    let checks_store = matches!(request, HomeRequest::Check(..));
+    match exchange(shared, to, request, checks_store).await? {
         HomeAnswer::Refused(why) => Err(describe_refusal(to, &why)),
         answer => Ok(answer),
     }
@@ -53,11 +54,13 @@ fn describe_refusal(to: &ManagerName, why: &str) -> String {
     format!("queue manager \"{to}\" refused. At \"{to}\", {why}")
 }
 
-/// Does the same as [`call`], but returns a refusal as a response.
+/// Does the same as [`call`], but returns a refusal as a response. With `checks_store`, the request
+/// is sent only if the receiver still has the store that the channel knows.
 async fn exchange(
     shared: &ManagerState,
     to: &ManagerName,
     request: HomeRequest,
+    checks_store: bool,
 ) -> Result<HomeAnswer, String> {
     let channel = shared.channels.named(to).map_err(|error| error.message)?;
     let stop = channel.status.lock().progress.stop.clone();
@@ -74,8 +77,11 @@ async fn exchange(
     }
     let is_step = matches!(request, HomeRequest::Step(..));
     let sender = Sender::new(shared, &channel);
-    if matches!(request, HomeRequest::Check(..)) {
+    if checks_store {
         sender.check_receiver().await?;
+        if is_step {
+            sender.ask_for_home().await;
+        }
     }
     match sender.request(None, Some(request)).await? {
         TransferAnswer::Home(refusal @ HomeAnswer::Refused(_)) => Ok(refusal),
@@ -116,6 +122,7 @@ pub(super) fn spawn(shared: &Arc<ManagerState>, queue: &QueueName, id: u64, has_
         rounds: Rounds::default(),
         keys_after: None,
         doubted_parts: None,
+        checks_store: true,
         has_consumers,
     };
     beside_loop(shared, mover.run(id));
@@ -143,6 +150,8 @@ struct Mover {
     keys_after: Option<String>,
     /// The number of parts that had been sent when their keys were last marked as doubtful.
     doubted_parts: Option<u64>,
+    /// Whether the destination may have been restored or repaired since its last response.
+    checks_store: bool,
     has_consumers: bool,
 }
 
@@ -223,7 +232,8 @@ impl Mover {
         record: &Move,
         request: HomeRequest,
     ) -> Result<Option<Vec<Shipped>>, MoveDelay> {
-        let answer = exchange(&self.shared, &record.other, request).await;
+        let answer = exchange(&self.shared, &record.other, request, self.checks_store).await;
+        self.checks_store = answer.is_err();
         match answer.map_err(MoveDelay::Fault)? {
             // The messages return over a channel, which does not tell this queue if they are lost.
             HomeAnswer::Taken(part) if record.phase == MovePhase::Cancelling => {

@@ -169,3 +169,15 @@ fn a_definition_does_not_bring_a_queue_back_while_the_keys_of_its_moved_messages
     net.at[A].advance(3_600_000);
     net.at[A].define("q", &[("home", "a")]);
 }
+
+#[test]
+fn a_move_does_not_resume_at_another_store_even_if_the_channel_is_paused() {
+    let mut net = half_moved();
+    net.at[A].define("to.b", &[("trigger", "none")]);
+    let progress = oncue_store::doubt_rows::CHANNEL_PROGRESS;
+    super::write_state(&net.at[A], progress, "b", r#"{"forwarded-to": 99}"#);
+    net.crash(A);
+    net.run(10);
+    assert!(net.at[A].alarm("channel-stopped").is_some());
+    assert_eq!(net.at[A].depth("q"), 1);
+}
