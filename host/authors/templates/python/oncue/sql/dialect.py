@@ -38,9 +38,11 @@ IMPLIED = "/*implied*/"
 DECORATED = "/*decorated*/"
 # The largest fraction of such a `Decimal` that always counts as a rounding error.
 TINY = Decimal("1e-15")
+# The mark for a decorated value in a product or a quotient, where even a tiny value matters.
+FACTOR = "/*factor*/"
 # The mark for a date whose time of day could change the result of an operator.
 ORDERED = "/*ordered*/"
-MARKS = "|".join(map(re.escape, (IMPLIED, DECORATED, ORDERED)))
+MARKS = "|".join(map(re.escape, (IMPLIED, DECORATED, FACTOR, ORDERED)))
 MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?({MARKS})(::[A-Z]+(?:\[\])?)")
 # SQLAlchemy renders `a // b` as `a / b` if it expects integers. The marks of such a division map to
 # that form, and to one that also gives an integer if a parameter has a fraction.
@@ -82,8 +84,9 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     if isinstance(value, Decimal):
         # A quotient such as 100 / 3 is rounded to the precision of the context, and a subtraction
         # can leave nothing but that error.
-        if mark == DECORATED and value.is_finite():
-            return abs(value - value.to_integral_value()) > max(abs(value).scaleb(-24), TINY)
+        if mark in (DECORATED, FACTOR) and value.is_finite():
+            least = TINY if mark == DECORATED or value.to_integral_value() else 0
+            return abs(value - value.to_integral_value()) > max(abs(value).scaleb(-24), least)
         return value != value.to_integral_value()
     if not isinstance(value, float):
         return False
@@ -92,6 +95,8 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     if mark == DECORATED:
         # The error of a difference is larger, but a small value such as 1e-9 must not become 0.
         tolerance = min(max(4 * math.ulp(value), 1e-6), 0.1) if abs(value) > 0.5 else 5e-10
+    elif mark == FACTOR:
+        tolerance = min(abs(value) * 1e-11, max(4 * math.ulp(value), 1e-6), 0.1)
     return not math.isfinite(value) or abs(value - round(value)) > tolerance
 
 
@@ -167,9 +172,8 @@ class _Compiler(base.PGCompiler):
         text: str = super().visit_bindparam(bindparam, *arguments, **options)
         operator = options.get("used_by")
         operator = CUSTOM_OPERATORS.get(getattr(operator, "opstring", ""), operator)
-        # No fraction of a factor is a rounding error, however small it is.
         if operator in FACTOR_OPERATORS:
-            return text.replace(DECORATED, IMPLIED)
+            return text.replace(DECORATED, FACTOR)
         if operator in ORDER_OPERATORS:
             return re.sub(f"(?:{MARKS})(?=::DATE)", ORDERED, text)
         return text
