@@ -44,13 +44,10 @@ FACTOR = "/*factor*/"
 ORDERED = "/*ordered*/"
 MARKS = "|".join(map(re.escape, (IMPLIED, DECORATED, FACTOR, ORDERED)))
 MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?({MARKS})(::[A-Z]+(?:\[\])?)")
-# SQLAlchemy renders `a // b` as `a / b` if it expects integers. The marks of such a division map to
-# that form, and to one that also gives an integer if a parameter has a fraction.
-DIVISION = {
-    "/*divide*/": ("", "CAST(DIV("),
-    " /*by*/ / ": (" / ", ", "),
-    "/*divided*/": ("", ") AS BIGINT)"),
-}
+# SQLAlchemy renders `a // b` as `a / b` if it expects integers. This matches the innermost of them.
+DIVISION = re.compile(r"/\*divide\*/((?:(?!/\*divide\*/).)*?)/\*divided\*/", re.DOTALL)
+# Rounds a quotient down and keeps its type. FLOOR would turn an integer into a float.
+FLOORED = r"(\1 - MOD(MOD(\1, 1) + 1, 1))"
 FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv)
 ORDER_OPERATORS = (
     *(operators.lt, operators.le, operators.gt, operators.ge),
@@ -134,8 +131,9 @@ class _Connection(sql.Connection):
             return placeholder if is_lossy else placeholder + cast
 
         statement = MARKED_CAST.sub(resolve, statement)
-        for mark, forms in DIVISION.items():
-            statement = statement.replace(mark, forms[has_fraction])
+        divisions = 1
+        while divisions:
+            statement, divisions = DIVISION.subn(FLOORED if has_fraction else r"\1", statement)
         return super()._run(statement, parameters)
 
 
@@ -160,12 +158,10 @@ class _Compiler(base.PGCompiler):
         return text
 
     def visit_floordiv_binary(self, binary: Any, operator: Any, **options: Any) -> str:
-        operands = (binary.left, binary.right)
-        if any(it.type._type_affinity is not types.Integer for it in operands):
-            text: str = super().visit_floordiv_binary(binary, operator, **options)
-            return text
-        (left, right), (start, middle, end) = operands, DIVISION
-        return start + self.process(left, **options) + middle + self.process(right, **options) + end
+        text: str = super().visit_floordiv_binary(binary, operator, **options)
+        if all(it.type._type_affinity is types.Integer for it in (binary.left, binary.right)):
+            return f"/*divide*/{text}/*divided*/"
+        return text
 
     def visit_bindparam(self, bindparam: Any, *arguments: Any, **options: Any) -> str:
         """Adjusts the mark of a parameter's cast to its operator."""
