@@ -58,6 +58,16 @@ fn another_store_executes_no_forwarded_request_until_the_reset() {
 }
 
 #[test]
+fn another_store_cannot_confirm_that_a_move_is_done() {
+    let (paris, mut berlin) = pair();
+    paris.says("pause", 0, "");
+    paris.put("orders", b"one");
+    paris.says("queue move orders --to berlin", 0, "stored at");
+    accept_loss(&mut berlin);
+    paris.says("queue move orders --to berlin", 4, "another store");
+}
+
+#[test]
 fn a_queue_does_not_move_to_another_store_than_the_channel_knows() {
     let (mut paris, berlin) = pair();
     paris.says("queue define orders.log", 0, "");

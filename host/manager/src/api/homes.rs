@@ -27,7 +27,7 @@ use crate::contract::put::MAX_TEXT;
 use crate::queues::departed_keys::doubt_keys_of_departed;
 use crate::scheduler::consumed::consumed_row;
 use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
-use crate::scheduler::homes::mover::call;
+use crate::scheduler::homes::mover::{call, exchange};
 
 /// The maximum time that a client's put is held back during the final switchover of a queue that is
 /// moving to another queue manager.
@@ -203,7 +203,8 @@ impl Homes<'_> {
     /// Fails unless `home` confirms that it stores `queue`. The local record is outdated if the
     /// queue has moved on from there.
     async fn confirm_home(self, queue: &QueueName, home: &ManagerName) -> Result<(), ApiError> {
-        let cause = match call(self.shared, home, HomeRequest::Claims(vec![queue.clone()])).await {
+        let claim = HomeRequest::Claims(vec![queue.clone()]);
+        let cause = match exchange(self.shared, home, claim, true).await {
             Ok(HomeAnswer::Disputed(stored)) if stored.contains(queue) => return Ok(()),
             Ok(_) => "the queue may have moved on".to_owned(),
             Err(why) => why,

@@ -56,7 +56,7 @@ fn describe_refusal(to: &ManagerName, why: &str) -> String {
 
 /// Does the same as [`call`], but returns a refusal as a response. With `checks_store`, the request
 /// is sent only if the receiver still has the store that the channel knows.
-async fn exchange(
+pub(crate) async fn exchange(
     shared: &ManagerState,
     to: &ManagerName,
     request: HomeRequest,
