@@ -75,6 +75,13 @@ pub(crate) async fn exchange(
             "channel \"{to}\" is stopped; see \"oncue channel show {to}\""
         ));
     }
+    // A paused or retrying channel has not stopped yet, and this store may be a test copy.
+    if !is_comparison && channel.awaits_reset() {
+        return Err(format!(
+            "this queue manager's store was restored or repaired, so no queue can move until \
+             channel \"{to}\" is reset. If this host is a test copy, do not reset the channel"
+        ));
+    }
     let is_step = matches!(request, HomeRequest::Step(..));
     let sender = Sender::new(shared, &channel);
     if checks_store {

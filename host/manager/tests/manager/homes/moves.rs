@@ -503,3 +503,28 @@ fn a_move_to_the_recorded_home_succeeds_only_if_that_manager_stores_the_queue() 
     net.order(A, to(B)).expect("a repeated command");
     super::refused(net.order(super::C, to(A)), "has not confirmed");
 }
+
+#[test]
+fn a_restored_manager_neither_starts_nor_continues_a_move_before_its_channel_is_reset() {
+    for has_begun in [false, true] {
+        let mut net = Net::new();
+        net.fill(3);
+        net.at[A].define("to.b", &[("trigger", "none")]);
+        if has_begun {
+            net.order(A, to(B)).unwrap();
+        }
+        let progress = r#"{"origins": {"sender": 99, "receiver": 0}}"#;
+        super::write_state(
+            &net.at[A],
+            oncue_store::doubt_rows::CHANNEL_PROGRESS,
+            "b",
+            progress,
+        );
+        net.crash(A);
+        if !has_begun {
+            super::refused(net.order(A, to(B)), "test copy");
+        }
+        net.run(10);
+        assert_eq!(net.at[A].depth("q"), 3);
+    }
+}
