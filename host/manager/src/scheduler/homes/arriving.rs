@@ -181,6 +181,8 @@ impl Manager {
                 return at_once(HomeAnswer::Refused(may_not_return(queue)));
             }
             MoveStep::Cancel => {
+                // The source removes the listed messages, so no earlier move's part may be listed.
+                row.last.retain(|_| mine.parts > 0);
                 (row.current, row.turn) = (None, row.turn + 1);
                 answer = HomeAnswer::Taken(row.last.clone());
             }
@@ -248,7 +250,13 @@ impl Manager {
                 let home = home.map_or(self.shared.name.clone(), |home| home.to_string());
                 HomeAnswer::Refused(has_left(queue, &theirs.other, &home))
             }
-            MoveStep::Cancel => HomeAnswer::Taken(row.last),
+            // Only the repeat of the latest cancel may list a part, because the source removes it.
+            MoveStep::Cancel
+                if row.current.is_none() && row.turn.checked_sub(1) == Some(theirs.turn) =>
+            {
+                HomeAnswer::Taken(row.last)
+            }
+            MoveStep::Cancel => HomeAnswer::Taken(Vec::new()),
             _ => HomeAnswer::Refused(
                 "this move is unknown; cancel it at the source queue manager".to_owned(),
             ),

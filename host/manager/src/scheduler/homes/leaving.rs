@@ -12,6 +12,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
 use super::MAX_MOVES;
+use super::MoveRow;
 use super::precautions::plugin_with_state;
 use super::safeguards::{check_no_overdue_run, precautions_of, refused};
 use super::settings::MoveSettings;
@@ -59,9 +60,8 @@ impl Manager {
         let mut home = entry.attributes.home.clone().unwrap_or_else(|| own.clone());
         let mut row = self.homes.row(queue);
         match &mut row.current {
-            current if order.force => {
-                row.turn += u64::from(current.take().is_some_and(|it| it.phase.is_arriving()));
-                row.is_unconfirmed = false;
+            _ if order.force => {
+                abandon(&mut row);
                 home = order.to;
             }
             None if home == order.to => return Ok(at_once(None)),
@@ -85,6 +85,7 @@ impl Manager {
                     return Ok(at_once(Some(needs)));
                 };
                 row.shipped_to = Some(order.to.clone());
+                row.origin = Some(self.shared.store.next_id().origin);
                 row.safeguards = safeguards;
                 let mut settings = MoveSettings::of(&self.cx.catalog, &self.targets, entry);
                 settings.leaves_state = order.leave_state;
@@ -117,7 +118,9 @@ impl Manager {
             return Err(moving(queue));
         }
         let (owner, mut held) = (self.shared.new_owner(), Vec::new());
-        if let Some(part) = part {
+        let origin = self.shared.store.next_id().origin;
+        let is_doubtful = record.phase == MovePhase::Cancelling && may_have_returned(&row, origin);
+        if let Some(part) = part.filter(|_| !is_doubtful) {
             let taken = take_part(&self.shared, owner, queue, &part, &mut held);
             taken.inspect_err(|_| self.shared.store.release(owner, &held))?;
             record.parts += 1;
@@ -216,6 +219,23 @@ fn is_plugin_loading(catalog: &Catalog, entry: &QueueEntry) -> bool {
     let process = entry.attributes.process.as_ref();
     let process = process.and_then(|name| catalog.processes.get(name));
     process.is_some_and(|it| it.component == ComponentState::Compiling)
+}
+
+/// Ends any move in `row` without the other manager's agreement.
+fn abandon(row: &mut MoveRow) {
+    row.turn += u64::from(row.current.take().is_some_and(|it| it.phase.is_arriving()));
+    row.is_unconfirmed = false;
+    // The operator may now remove the copies that have arrived, so the source must keep its own.
+    row.last.clear();
+}
+
+/// Returns whether the messages that the response to a cancel lists may have returned already, so
+/// that the local copies are the only ones. `origin` is the local store's id.
+///
+/// A restore can undo their return. An earlier release also lists the last part of a previous move.
+fn may_have_returned(row: &MoveRow, origin: u32) -> bool {
+    row.origin.is_some_and(|it| it != origin)
+        || row.settings.as_ref().is_some_and(|it| !it.has_begun)
 }
 
 /// Locks the local copies of messages that a queue move has already transferred, so that the caller

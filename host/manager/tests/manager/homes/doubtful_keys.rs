@@ -108,24 +108,24 @@ fn the_key_of_a_non_persistent_message_stays_non_persistent_after_a_move() {
 
 /// Returns managers in the middle of a move, whose new home B has just been repaired.
 fn repaired() -> Net {
-    repair_new_home(half_moved())
+    repair(half_moved(), B)
 }
 
-fn repair_new_home(mut net: Net) -> Net {
-    net.crash(B);
+pub(super) fn repair(mut net: Net, site: usize) -> Net {
+    net.crash(site);
     // This store cannot be repaired, so the test changes the id that the move has recorded for it.
-    let records = net.at[B].memory.recovered().records;
+    let records = net.at[site].memory.recovered().records;
     let (kind, name, row) = records.into_iter().find(|it| it.1 == "move/q").unwrap();
     let mut row: serde_json::Value = serde_json::from_slice(&row).unwrap();
-    assert_eq!(row["origin"], 2);
+    assert_eq!(row["origin"], site + 1);
     row["origin"] = 99.into();
     let value = Some(serde_json::to_vec(&row).unwrap().into());
     let unit = Unit {
         records: vec![RecordChange { kind, name, value }],
         ..Unit::default()
     };
-    net.at[B].memory.commit(unit).wait().unwrap();
-    net.crash(B);
+    net.at[site].memory.commit(unit).wait().unwrap();
+    net.crash(site);
     net
 }
 
@@ -151,7 +151,7 @@ fn a_repaired_new_home_does_not_confirm_a_part_that_the_source_still_has() {
     net.order(A, to(B)).unwrap();
     net.until(|net| net.at[B].depth("q") == 1);
     net.crash(A);
-    let mut net = repair_new_home(net);
+    let mut net = repair(net, B);
     net.run(20);
     assert!(net.home(A).sentence.contains("keeps its copies"));
     assert_eq!(net.at[A].depth("q"), 1);

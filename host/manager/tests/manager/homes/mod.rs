@@ -2,6 +2,7 @@
 
 mod away;
 mod blocked_groups;
+mod cancels;
 mod doubtful_keys;
 mod moves;
 mod outages;

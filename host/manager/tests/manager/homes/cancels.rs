@@ -1,0 +1,65 @@
+//! A cancel removes a message at the source only if the destination will return its copy.
+
+use oncue_manager::contract::home::MoveOrder;
+
+use super::doubtful_keys::repair;
+use super::{A, B, Net, cancel, to};
+
+/// Returns managers that both have three messages, because A has missed B's confirmation.
+fn unconfirmed() -> Net {
+    let mut net = Net::new();
+    net.fill(3);
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.at[B].depth("q") == 3);
+    net.cut = Some((A, B));
+    net.crash(A);
+    net
+}
+
+fn force_to_source(net: &mut Net, site: usize) {
+    let force = MoveOrder {
+        force: true,
+        ..to(A)
+    };
+    net.order(site, force).unwrap();
+}
+
+fn cancel_and_count(net: &mut Net) -> u64 {
+    net.order(A, cancel(A)).unwrap();
+    net.cut = None;
+    net.run(30);
+    assert!(net.phase(A).is_none());
+    net.at[A].depth("q")
+}
+
+#[test]
+fn a_cancel_leaves_each_message_once() {
+    assert_eq!(cancel_and_count(&mut unconfirmed()), 3);
+}
+
+#[test]
+fn a_cancel_does_not_remove_the_last_part_of_an_earlier_move() {
+    let mut net = unconfirmed();
+    force_to_source(&mut net, A);
+    net.cut = None;
+    force_to_source(&mut net, B);
+    net.run(30);
+    assert_eq!(net.at[A].depth("q"), 6);
+    net.order(A, to(B)).unwrap();
+    net.cut = Some((A, B));
+    net.run(5);
+    assert_eq!(cancel_and_count(&mut net), 6);
+}
+
+#[test]
+fn a_cancel_keeps_the_copies_if_the_move_was_forced_at_the_destination() {
+    let mut net = unconfirmed();
+    force_to_source(&mut net, B);
+    assert_eq!(cancel_and_count(&mut net), 6);
+}
+
+#[test]
+fn a_cancel_keeps_the_copies_of_a_source_that_was_restored_during_the_move() {
+    let mut net = repair(unconfirmed(), A);
+    assert_eq!(cancel_and_count(&mut net), 6);
+}
