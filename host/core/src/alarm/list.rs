@@ -320,7 +320,7 @@ alarms! {
          for duplicates, which have new ids. Keep checking until every restored message has been \
          handled here and every schedule has caught up. Then clear this alarm by stopping the \
          channel and resetting it with --resend, or wait seven days";
-    /// Puts or gets that this manager forwards to a queue's home have kept failing for a minute.
+    /// Puts, gets or acks that are forwarded to a queue's home have kept failing for a minute.
     ForwardingFailing = "forwarding-failing",
         "check that the channel to the queue's home has the right address, that its token may put \
          to and get from queue {name} there, and that the queue is defined there. This alarm \

@@ -26,7 +26,7 @@ pub(crate) fn may_have_trusted_keys(shared: &ManagerState, queue: &QueueName) ->
 }
 
 /// Marks the keys of the messages that unfinished moves have sent to `manager`, if `cause` is a
-/// mismatch between the two stores. A restore of this manager can hide one of `manager`.
+/// mismatch between the two stores. If both were restored, `cause` names only the local one.
 pub(crate) async fn doubt_keys_sent_to(
     shared: &ManagerState,
     manager: &ManagerName,

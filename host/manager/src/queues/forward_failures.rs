@@ -1,4 +1,4 @@
-//! Records the forwarded puts and gets that a queue's home does not carry out, for the alarm
+//! Records the forwarded requests that a queue's home does not carry out, for the alarm
 //! `forwarding-failing`.
 //!
 //! The record is based on the requests' own results. A channel can be healthy while the home

@@ -232,7 +232,8 @@ fn abandon(row: &mut MoveRow) {
 /// Returns whether the messages that the response to a cancel lists may have returned already, so
 /// that the local copies are the only ones. `origin` is the local store's id.
 ///
-/// A restore can undo their return. An earlier release also lists the last part of a previous move.
+/// A restored source does not know whether they have returned. A destination of an earlier release
+/// can also list the last part of a previous move.
 fn may_have_returned(row: &MoveRow, origin: u32) -> bool {
     row.origin.is_some_and(|it| it != origin)
         || row.settings.as_ref().is_some_and(|it| !it.has_begun)
