@@ -4,7 +4,8 @@
 //! I/O. It treats persistent and non-persistent messages alike. All rules are in
 //! `oncue_core::queue::model`, and [`crate::faulty`] adds fault injection.
 //!
-//! For tests of the manager, it accepts several change sinks and can simulate a restart.
+//! For tests of the manager, it accepts several change sinks and can simulate a restart or a
+//! restore.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -91,7 +92,18 @@ impl MemoryStore {
         let origin = self.recovered.origin;
         let mut inner = self.inner.lock();
         inner.closed = true;
-        let mut model = std::mem::replace(&mut inner.model, Model::new(origin, self.max_bytes));
+        let model = std::mem::replace(&mut inner.model, Model::new(origin, self.max_bytes));
+        self.recover(model, origin, unclean)
+    }
+
+    /// Simulates a backup and its restore by copying all data into a new store with the id `origin`.
+    #[must_use]
+    pub fn copied(&self, origin: u32) -> Self {
+        let model = self.inner.lock().model.clone();
+        self.recover(model, origin, false)
+    }
+
+    fn recover(&self, mut model: Model, origin: u32, unclean: bool) -> Self {
         model.restart();
         let counts = |queue: &QueueName| Some((queue.clone(), model.counts(queue)?));
         let next = self.next.0.load(Ordering::SeqCst);

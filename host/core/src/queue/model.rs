@@ -90,7 +90,7 @@ pub const TASK_ROWS_MAX_BYTES: u64 = 1024 * 1024 * 1024;
 const KEYS_FORGOTTEN_PER_CLAIM: usize = 1024;
 
 /// The complete contents of a store, in memory.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Model {
     origin: u32,
     next: u64,

@@ -268,8 +268,13 @@ impl Homes<'_> {
             }
             HomeRequest::UnknownHomes(mut queues, known) => {
                 let is_unknown = |home: ManagerName| home != *from && !known.contains(&home);
+                // The sender has lost its record of this move, and may have lost the moved messages.
+                let is_arriving = |it: Move| it.other == *from && it.phase.is_arriving();
                 queues.retain(|queue| match rights.queues.has(queue) {
-                    true => shared.home_elsewhere(queue).is_some_and(is_unknown),
+                    true => {
+                        shared.home_elsewhere(queue).is_some_and(is_unknown)
+                            || shared.homes.move_of(queue).is_some_and(is_arriving)
+                    }
                     // Leaving the queue out would end the sender's hold. The response must not
                     // reveal whether the queue exists here.
                     false => shared.homes.is_used(),

@@ -52,7 +52,7 @@ pub enum HomeRequest {
     /// that it still considers the sender's.
     Given(#[serde(deserialize_with = "list")] Vec<QueueName>),
     /// Asks another queue manager whether any of these queues is now stored on a manager that the
-    /// sender has no channel to.
+    /// sender has no channel to, or is arriving from the sender in an unfinished move.
     ///
     /// The first list has the queues, and the second has the managers that the sender can ask
     /// directly. This is sent after a restore, because queues may have moved since the backup.
@@ -127,7 +127,8 @@ pub enum HomeAnswer {
     ///
     /// - `Claims`: both managers claim to store the queue.
     /// - `Given`: each manager believes that the other stores the queue.
-    /// - `UnknownHomes`: the queue is on a third manager that the requester cannot reach.
+    /// - `UnknownHomes`: the queue is on a third manager that the requester cannot reach, or the
+    ///   requester has forgotten that it began to move the queue.
     ///
     /// To hide which queues exist, a reply to `UnknownHomes` also lists every queue that the
     /// requester has no permission for. Managers that never use the `home` attribute skip this.

@@ -24,7 +24,7 @@ pub(super) struct Remembered {
 
 /// The available messages that share one correlation id. The common case of a single message is
 /// stored inline to save memory.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Bearers {
     One(Key),
     Many(PriorityOrder),
@@ -56,7 +56,7 @@ impl Bearers {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Contents {
     /// The messages, boxed so that growing a large map does not move them.
     entries: QuickMap<Sequence, Box<MessageEntry>>,

@@ -28,7 +28,7 @@ pub(super) enum Holder {
     Lease,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ModelGroup {
     free: [BTreeSet<Sequence>; PRIORITIES],
     set_back: BTreeSet<Sequence>,

@@ -23,7 +23,7 @@ pub(super) fn of_priority(set: &BTreeSet<Key>, priority: u8) -> impl Iterator<It
 }
 
 /// A set of messages ordered by priority and then by arrival.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct PriorityOrder {
     pub(super) by_priority: BTreeSet<Key>,
 }

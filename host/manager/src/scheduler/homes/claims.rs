@@ -203,9 +203,10 @@ impl HomeTable {
             let text = dispute.map(|(by, _)| match self.given_to(&cx.shared, queue) {
                 None if cx.shared.check_confirmed(queue).is_err() => format!(
                     "queue manager \"{by}\" has not confirmed that queue \"{queue}\" is stored \
-                     here. Check whether \"{by}\" claims the queue too. If it names a third queue \
-                     manager, this one needs a channel to that one, whose token has the \
-                     \"transfer\" right on the queue. Meanwhile, {consequence}",
+                     here. Run \"oncue queue home {queue}\" there to see whether it claims the \
+                     queue too, or has received a part of it in an unfinished move. If it names a \
+                     third queue manager, this one needs a channel to that one, whose token has \
+                     the \"transfer\" right on the queue. Meanwhile, {consequence}",
                     consequence = unconfirmed(queue).message
                 ),
                 None => {

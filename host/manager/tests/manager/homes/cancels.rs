@@ -6,7 +6,7 @@ use super::doubtful_keys::repair;
 use super::{A, B, Net, cancel, to};
 
 /// Returns managers that both have three messages, because A has missed B's confirmation.
-fn unconfirmed() -> Net {
+pub(super) fn unconfirmed() -> Net {
     let mut net = Net::new();
     net.fill(3);
     net.order(A, to(B)).unwrap();

@@ -3,6 +3,7 @@
 mod away;
 mod blocked_groups;
 mod cancels;
+mod disturbed;
 mod doubtful_keys;
 mod moves;
 mod outages;
@@ -170,14 +171,18 @@ impl Net {
         self.at[to].ask(handle.channels().receive(self.rights.clone(), request))
     }
 
+    /// Polls each background task of `site` once, and then lets `millis` pass there.
+    fn poll_tasks(&mut self, site: usize, millis: u64) {
+        let mut context = Context::from_waker(Waker::noop());
+        (self.wires[site].tasks.lock())
+            .retain_mut(|task| task.as_mut().poll(&mut context).is_pending());
+        self.at[site].advance(millis);
+    }
+
     /// A tenth of a second, in which each task gets one step further.
     fn step(&mut self) {
-        let mut context = Context::from_waker(Waker::noop());
         for (from, wire) in self.wires.clone().into_iter().enumerate() {
-            wire.tasks
-                .lock()
-                .retain_mut(|task| task.as_mut().poll(&mut context).is_pending());
-            self.at[from].advance(100);
+            self.poll_tasks(from, 100);
             let requests = std::mem::take(&mut *wire.requests.lock());
             for (to, request, answer) in requests {
                 if self.cut != Some((from, to)) {

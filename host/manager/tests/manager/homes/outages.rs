@@ -315,3 +315,15 @@ fn a_held_queue_makes_no_scheduled_run() {
     force_home(&mut net, A, A);
     net.until(|net| net.at[A].depth("q") > 0);
 }
+
+#[test]
+fn a_restored_old_home_holds_a_queue_whose_unfinished_move_it_has_forgotten() {
+    let mut net = super::cancels::unconfirmed();
+    force_home(&mut net, A, A);
+    restore_a(&mut net);
+    net.cut = None;
+    net.until(|net| net.at[A].alarm("home-disputed").is_some());
+    super::refused(net.get(A), "[home-disputed]");
+    force_home(&mut net, B, A);
+    net.until(|net| net.get(A).is_ok());
+}
