@@ -54,9 +54,9 @@ fn may_lack_last_part(queue: &QueueName) -> String {
 /// Returns the error text for a cancel that cannot send back all the messages that had arrived.
 fn may_not_return(queue: &QueueName) -> String {
     format!(
-        "the store was restored or repaired during the move, so messages that had arrived may be \
-         lost. Choose either queue manager as the queue's HOME, and run \"oncue queue move {queue} \
-         --to HOME --force\" at both"
+        "the store was restored or repaired during the move, or the queue was deleted, so messages \
+         that had arrived may be lost. Choose either queue manager as the queue's HOME, and run \
+         \"oncue queue move {queue} --to HOME --force\" at both"
     )
 }
 
@@ -249,6 +249,10 @@ impl Manager {
             _ if self.cx.catalog.queues.get(queue).is_some() && !is_from_home => {
                 let home = home.map_or(self.shared.name.clone(), |home| home.to_string());
                 HomeAnswer::Refused(has_left(queue, &theirs.other, &home))
+            }
+            // Ending the move would have advanced the turn, so its record was lost.
+            MoveStep::Cancel if theirs.messages > 0 && row.turn <= theirs.turn => {
+                HomeAnswer::Refused(may_not_return(queue))
             }
             // Only the repeat of the latest cancel may list a part, because the source removes it.
             MoveStep::Cancel

@@ -4,6 +4,7 @@ use oncue_manager::contract::home::MoveOrder;
 
 use super::doubtful_keys::repair;
 use super::{A, B, Net, cancel, to};
+use crate::values::name;
 
 /// Returns managers that both have three messages, because A has missed B's confirmation.
 pub(super) fn unconfirmed() -> Net {
@@ -62,4 +63,16 @@ fn a_cancel_keeps_the_copies_if_the_move_was_forced_at_the_destination() {
 fn a_cancel_keeps_the_copies_of_a_source_that_was_restored_during_the_move() {
     let mut net = repair(unconfirmed(), A);
     assert_eq!(cancel_and_count(&mut net), 6);
+}
+
+#[test]
+fn a_cancel_is_refused_if_the_destination_has_lost_the_queue() {
+    let mut net = super::doubtful_keys::half_moved();
+    net.at[B] = Net::new().at.remove(B);
+    let handle = net.at[B].handle.clone();
+    let deleted = net.at[B].ask(handle.queues().delete(name("q"), true));
+    deleted.unwrap();
+    net.order(A, cancel(A)).unwrap();
+    net.run(40);
+    assert!(net.home(A).sentence.contains("may be lost"));
 }

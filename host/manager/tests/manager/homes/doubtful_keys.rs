@@ -14,7 +14,7 @@ fn put(net: &mut Net, site: usize, key: usize) -> Result<Vec<String>, ApiError> 
 }
 
 /// Returns managers of which A has moved the first batch of keyed messages to B.
-fn half_moved() -> Net {
+pub(super) fn half_moved() -> Net {
     move_half(Net::new())
 }
 
