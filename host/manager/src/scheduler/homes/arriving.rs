@@ -6,7 +6,7 @@ use oncue_core::definition::Delivery;
 use oncue_core::home::{Move, MovePhase, Needs, PART_MESSAGES};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, Unit};
+use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, Unit, UsedKey};
 
 use super::holds::users_of;
 use super::precautions::{unmet_precautions, would_discard};
@@ -211,8 +211,9 @@ impl Manager {
                 (row.current, row.last) = (Some(mine), shipped);
             }
             MoveStep::Flush => return self.flush(queue, row, mine, now),
-            MoveStep::Keys(unit) if was_repaired => {
-                work = with_doubtful_keys(unit);
+            MoveStep::Keys(unit) if was_repaired => work = with_doubtful_keys(unit, |_| true),
+            MoveStep::Keys(unit) if self.homes.interrupted.contains(queue) => {
+                work = with_doubtful_keys(unit, |used| !used.is_durable);
             }
             MoveStep::Keys(unit) => work = unit,
             MoveStep::Open => {
@@ -304,11 +305,13 @@ impl Manager {
     }
 }
 
-/// Marks the idempotency keys that `unit` adopts, so that a put with one of them is refused instead
-/// of being confirmed as the repeat of a message that may be lost.
-fn with_doubtful_keys(mut unit: Box<Unit>) -> Box<Unit> {
+/// Marks the selected idempotency keys that `unit` adopts, so that a put with one of them is refused
+/// instead of being confirmed as the repeat of a message that may be lost.
+fn with_doubtful_keys(mut unit: Box<Unit>, is_selected: fn(&UsedKey) -> bool) -> Box<Unit> {
     for (_, used) in unit.adopted.iter_mut().flat_map(|it| &mut it.keys) {
-        used.key.body_digest = Some(DOUBTFUL_DIGEST);
+        if is_selected(used) {
+            used.key.body_digest = Some(DOUBTFUL_DIGEST);
+        }
     }
     unit
 }

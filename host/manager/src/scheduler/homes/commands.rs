@@ -132,13 +132,19 @@ impl Manager {
                 mover::spawn(&self.shared, queue, new.id, has_consumers);
             }
             Some(_) => {}
-            None => self.cx.announce("queue", queue.as_str(), now),
+            None => {
+                self.homes.interrupted.remove(queue);
+                self.cx.announce("queue", queue.as_str(), now);
+            }
         }
     }
 
     pub(crate) fn recover_moves(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
-        for (queue, name, bytes) in host_rows(recovered, ROW_PREFIX) {
-            let stored = read(RecordKind::Host, name, bytes)?;
+        for (queue, name, bytes) in host_rows::<QueueName>(recovered, ROW_PREFIX) {
+            let stored: MoveRow = read(RecordKind::Host, name, bytes)?;
+            if stored.current.as_ref().is_some_and(|it| it.messages > 0) {
+                self.homes.interrupted.insert(queue.clone());
+            }
             self.install_move(&queue, stored, self.stats.started);
         }
         Ok(())

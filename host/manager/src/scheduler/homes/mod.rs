@@ -1,7 +1,7 @@
 //! The scheduler's state for queue homes (the managers that store queues) and for moves between
 //! managers. The rules are in [`oncue_core::home`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use oncue_core::alarm::Alarm;
@@ -81,6 +81,9 @@ pub(crate) struct HomeTable {
     /// To preserve order, the move waits until the channels have sent all messages below the cutoff
     /// that were put to the queue or by its handler.
     flush_ends: BTreeMap<QueueName, Sequence>,
+    /// The queues whose current move had transferred messages when this host started. The restart
+    /// has dropped any non-persistent messages that had arrived.
+    interrupted: BTreeSet<QueueName>,
     claims: claims::Claims,
     forwarding: forwarding::ForwardingAlarms,
     /// When the scheduler began waiting for other managers to confirm queue ownership after a

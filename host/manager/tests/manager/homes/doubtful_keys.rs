@@ -181,3 +181,15 @@ fn a_move_does_not_resume_at_another_store_even_if_the_channel_is_paused() {
     assert!(net.at[A].alarm("channel-stopped").is_some());
     assert_eq!(net.at[A].depth("q"), 1);
 }
+
+#[test]
+fn a_new_home_that_restarted_during_the_move_doubts_only_non_persistent_keys() {
+    for persistence in ["persistent", "non-persistent"] {
+        let mut net = Net::new();
+        net.define("q", &[("default-persistence", persistence)]);
+        let mut net = move_half(net);
+        net.crash(B);
+        net.finish();
+        assert_eq!(put(&mut net, B, 0).is_ok(), persistence == "persistent");
+    }
+}
