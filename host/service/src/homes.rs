@@ -115,7 +115,8 @@ impl Session {
         }
         match operation.effect() {
             Effect::Get => home.reporter.track(queue, ForwardKind::Get),
-            Effect::Settle => home.reporter.track(queue, ForwardKind::Settle),
+            _ if operation == Operation::AckLease => home.reporter.track(queue, ForwardKind::Ack),
+            Effect::Settle => home.reporter.track(queue, ForwardKind::Lease),
             _ => {}
         }
         Ok(Some(home))

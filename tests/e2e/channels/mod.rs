@@ -2,6 +2,7 @@
 
 mod away;
 mod definitions;
+mod forwarding_alarm;
 mod homes;
 mod operating;
 mod own_name;

@@ -27,8 +27,10 @@ pub enum ForwardKind {
     Put,
     /// A get, whether or not it returns a message.
     Get,
-    /// An ack, or another request on a lease.
-    Settle,
+    /// An ack.
+    Ack,
+    /// Any other request on a lease, such as an extend.
+    Lease,
 }
 
 /// Consecutive failures of one kind of request for one queue.
@@ -89,7 +91,8 @@ impl ForwardFailures {
             let requests = match kind {
                 ForwardKind::Put => "puts to",
                 ForwardKind::Get => "gets from",
-                ForwardKind::Settle => "acks on",
+                ForwardKind::Ack => "acks on",
+                ForwardKind::Lease => "requests for leases on",
             };
             let text = texts.entry(queue.clone()).or_default();
             let separator = if text.is_empty() { "" } else { "; also, " };
