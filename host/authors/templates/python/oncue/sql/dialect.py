@@ -43,11 +43,15 @@ FACTOR = "/*factor*/"
 # The mark for a date whose time of day could change the result of an operator.
 ORDERED = "/*ordered*/"
 MARKS = "|".join(map(re.escape, (IMPLIED, DECORATED, FACTOR, ORDERED)))
-MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?({MARKS})(::[A-Z]+(?:\[\])?)")
+# Follows the cast of a parameter in a derived table, whose value can reach any other expression.
+DERIVED = "/*derived*/"
+MARKED_CAST = re.compile(
+    rf"(%\(([^)]*)\)s)?({MARKS})(::[A-Z]+(?:\[\])?)((?:{re.escape(DERIVED)})?)"
+)
+# Follows a parameter that has kept its fraction, until the divisions are resolved.
+FRACTION = "/*fraction*/"
 # SQLAlchemy renders `a // b` as `a / b` if it expects integers. This matches the innermost of them.
 DIVISION = re.compile(r"/\*divide\*/((?:(?!/\*divide\*/).)*?)/\*divided\*/", re.DOTALL)
-# Rounds a quotient down and keeps its type. FLOOR would turn an integer into a float.
-FLOORED = r"(\1 - MOD(MOD(\1, 1) + 1, 1))"
 FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv)
 ORDER_OPERATORS = (
     *(operators.lt, operators.le, operators.gt, operators.ge),
@@ -121,24 +125,48 @@ class _Connection(sql.Connection):
         """Removes each marked cast that would change its parameter. The compiler cannot decide
         this, because a compiled statement is cached and run with many values."""
         values = parameters if isinstance(parameters, Mapping) else {}
-        has_fraction = False
+        has_derived_fraction = False
 
         def resolve(found: re.Match[str]) -> str:
-            nonlocal has_fraction
-            placeholder, name, mark, cast = found.groups("")
+            nonlocal has_derived_fraction
+            placeholder, name, mark, cast, derived = found.groups("")
             is_lossy = _would_change(values.get(name), mark, cast)
-            has_fraction |= is_lossy
-            return placeholder if is_lossy else placeholder + cast
+            has_derived_fraction |= is_lossy and bool(derived)
+            return placeholder + (FRACTION if is_lossy else cast)
+
+        def divide(found: re.Match[str]) -> str:
+            # The quotient must appear once, because it may call a function with side effects.
+            if has_derived_fraction or FRACTION in found[1]:
+                return f"FLOOR(({found[1].replace(FRACTION, '')})::NUMERIC)::BIGINT"
+            return found[1]
 
         statement = MARKED_CAST.sub(resolve, statement)
         divisions = 1
         while divisions:
-            statement, divisions = DIVISION.subn(FLOORED if has_fraction else r"\1", statement)
-        return super()._run(statement, parameters)
+            statement, divisions = DIVISION.subn(divide, statement)
+        return super()._run(statement.replace(FRACTION, ""), parameters)
 
 
 class _Compiler(base.PGCompiler):
     """Passes the nearest enclosing operator to each parameter, in the option `used_by`."""
+
+    _derived_depth = 0
+
+    def _in_derived_table(self, visit: Any, *arguments: Any, **options: Any) -> Any:
+        self._derived_depth += 1
+        try:
+            return visit(*arguments, **options)
+        finally:
+            self._derived_depth -= 1
+
+    def visit_alias(self, *arguments: Any, **options: Any) -> Any:
+        return self._in_derived_table(super().visit_alias, *arguments, **options)
+
+    def visit_cte(self, *arguments: Any, **options: Any) -> Any:
+        return self._in_derived_table(super().visit_cte, *arguments, **options)
+
+    def visit_values(self, *arguments: Any, **options: Any) -> Any:
+        return self._in_derived_table(super().visit_values, *arguments, **options)
 
     def visit_binary(self, binary: Any, *arguments: Any, **options: Any) -> str:
         options["used_by"] = binary.operator
@@ -180,7 +208,7 @@ class _Compiler(base.PGCompiler):
         cast: str = super().render_bind_cast(type_, dbapi_type, "")
         if cast.removesuffix("[]") in NARROWING_CASTS:
             mark = DECORATED if isinstance(type_, types.TypeDecorator) else IMPLIED
-            return sqltext + mark + cast
+            return sqltext + mark + cast + (DERIVED if self._derived_depth else "")
         return sqltext + LIMITED_TYPE.sub(_without_limit, cast)
 
 
