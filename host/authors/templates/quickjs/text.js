@@ -1,4 +1,4 @@
-// TextEncoder and TextDecoder for UTF-8, on top of the engine's coding of URIs.
+// TextEncoder and TextDecoder. UTF-8 is converted by the engine's coding of URIs.
 
 /** Bytes that are passed to one call as arguments. */
 const CHUNK = 8192;
@@ -79,25 +79,86 @@ export class TextEncoder {
   }
 }
 
+/** The characters of windows-1252 for the bytes 0x80 to 0x9f. All others are those of Latin-1. */
+const WINDOWS_1252 = "€\x81‚ƒ„…†‡ˆ‰Š‹Œ\x8dŽ\x8f\x90‘’“”•–—˜™š›œ\x9džŸ";
+
+/**
+ * @typedef {object} Codec
+ * @property {RegExp} labels The encoding's labels in the Encoding standard.
+ * @property {(binary: string) => number} incomplete Counts the last bytes that need more input.
+ * @property {(binary: string, isFatal: boolean) => string | undefined} decode Returns undefined for
+ *   invalid input if `isFatal` is set.
+ */
+
+/** @type {(labels: RegExp, high: number) => Codec} `high` is the offset of a unit's high byte. */
+function utf16(labels, high) {
+  /** @type {Codec["incomplete"]} */
+  const incomplete = (binary) => {
+    const odd = binary.length % 2;
+    const endsWithLead = binary.charCodeAt(binary.length - odd - 2 + high) >> 2 === 0xd8 >> 2;
+    return odd + (endsWithLead ? 2 : 0);
+  };
+  /** @type {(pair: string) => string} */
+  const unit = (pair) =>
+    String.fromCharCode((pair.charCodeAt(high) << 8) | pair.charCodeAt(1 - high));
+  /** @type {Codec["decode"]} */
+  const decode = (binary, isFatal) => {
+    const rest = incomplete(binary);
+    const text = binary.slice(0, binary.length - rest).replace(/../gs, unit);
+    if (isFatal && (rest > 0 || !text.isWellFormed())) return undefined;
+    return text.toWellFormed() + (rest > 0 ? "\ufffd" : "");
+  };
+  return { labels, incomplete, decode };
+}
+
+/** @type {Record<string, Codec>} */
+const CODECS = {
+  "utf-8": {
+    labels: /^(utf-?8|unicode-1-1-utf-8|unicode11utf8|(x-)?unicode20utf8)$/,
+    incomplete: (binary) => INCOMPLETE.exec(binary.slice(-3))?.[0].length ?? 0,
+    decode: (binary, isFatal) =>
+      strictly(binary) ??
+      (isFatal ? undefined : binary.replace(SEQUENCE, (run) => strictly(run) ?? "\ufffd")),
+  },
+  "utf-16le": utf16(/^(utf-16(le)?|ucs-2|iso-10646-ucs-2|csunicode|unicode(feff)?)$/, 1),
+  "utf-16be": utf16(/^(utf-16be|unicodefffe)$/, 0),
+  "windows-1252": {
+    labels:
+      /^((windows-|(x-)?cp)1252|(us-)?ascii|ansi_x3\.4-1968|(csiso)?latin1|l1|(cp|ibm)819|iso-ir-100|iso[-_]?8859-1|iso88591|iso_8859-1:1987)$/,
+    incomplete: () => 0,
+    decode: (binary) => binary.replace(/[\x80-\x9f]/g, (c) => WINDOWS_1252[c.charCodeAt(0) - 0x80]),
+  },
+};
+
+/** @type {(label: unknown) => string} Returns the name of the encoding with this label. */
+function encodingOf(label) {
+  const wanted = String(label).trim().toLowerCase();
+  const name = Object.keys(CODECS).find((it) => CODECS[it].labels.test(wanted));
+  if (name) return name;
+  const problem = `TextDecoder supports only UTF-8, UTF-16 and windows-1252 (Latin-1), not ${label}`;
+  // A library may catch the error and decode the bytes with another encoding.
+  console.warn(`${problem}; if a library catches this error, its text may be wrong`);
+  throw new RangeError(problem);
+}
+
 export class TextDecoder {
-  encoding = "utf-8";
   #held = "";
   #hasBegun = false;
 
   constructor(label = "utf-8", { fatal = false, ignoreBOM = false } = {}) {
-    if (!/^utf-?8$/i.test(label)) throw new RangeError(`only UTF-8 is decoded here, not ${label}`);
+    this.encoding = label === "utf-8" ? label : encodingOf(label);
     Object.assign(this, { fatal, ignoreBOM });
   }
 
   decode(source = new Uint8Array(), { stream = false } = {}) {
+    const codec = CODECS[this.encoding];
     let binary = this.#held + binaryOf(bytesOf(source));
-    this.#held = stream ? (INCOMPLETE.exec(binary.slice(-3))?.[0] ?? "") : "";
+    this.#held = stream ? binary.slice(binary.length - codec.incomplete(binary)) : "";
     if (this.#held) binary = binary.slice(0, -this.#held.length);
     const dropsMark = !this.ignoreBOM && !this.#hasBegun;
     this.#hasBegun = stream && (this.#hasBegun || binary !== "");
-    let text = strictly(binary);
-    if (text === undefined && this.fatal) throw new TypeError("the bytes are not UTF-8");
-    text ??= binary.replace(SEQUENCE, (sequence) => strictly(sequence) ?? "\ufffd");
+    const text = codec.decode(binary, this.fatal);
+    if (text === undefined) throw new TypeError(`the bytes are not ${this.encoding.toUpperCase()}`);
     return dropsMark && text.startsWith("\ufeff") ? text.slice(1) : text;
   }
 }

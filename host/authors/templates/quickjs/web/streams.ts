@@ -6,7 +6,7 @@ import { expose } from "./expose.ts";
 const { ReadableStream, TransformStream } = streams;
 
 class TextDecoderStream extends TransformStream<BufferSource, string> {
-  readonly encoding = "utf-8";
+  readonly encoding: string;
 
   constructor(label?: string, options?: TextDecoderOptions) {
     const decoder = new TextDecoder(label, options);
@@ -17,6 +17,7 @@ class TextDecoderStream extends TransformStream<BufferSource, string> {
       transform: (bytes, output) => pass(decoder.decode(bytes, { stream: true }), output),
       flush: (output) => pass(decoder.decode(), output),
     });
+    this.encoding = decoder.encoding;
   }
 }
 
