@@ -101,6 +101,16 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     return not math.isfinite(value) or abs(value - round(value)) > tolerance
 
 
+def _check_factor(value: object, cast: str) -> None:
+    """Raises an error if a factor's fraction is so small that it may be a rounding error."""
+    if _would_change(value, FACTOR, cast) and not _would_change(value, DECORATED, cast):
+        raise sql.DataError(
+            "a TypeDecorator for an integer column bound a number that is almost whole, and its "
+            "fraction could change a product or a quotient; call round() in the decorator, or give "
+            "the parameter the type Numeric to keep the fraction"
+        )
+
+
 def _note_proxy(connection: Any, _record: object, proxy: object) -> None:
     """Lets a connection keep its proxy alive during a transaction. The hook `do_begin` would miss
     the statements of a raw cursor, which SQLAlchemy never sees."""
@@ -130,6 +140,8 @@ class _Connection(sql.Connection):
         def resolve(found: re.Match[str]) -> str:
             nonlocal has_derived_fraction
             placeholder, name, mark, cast, derived = found.groups("")
+            if mark == FACTOR:
+                _check_factor(values.get(name), cast)
             is_lossy = _would_change(values.get(name), mark, cast)
             has_derived_fraction |= is_lossy and bool(derived)
             return placeholder + (FRACTION if is_lossy else cast)
