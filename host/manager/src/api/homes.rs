@@ -170,7 +170,7 @@ impl Homes<'_> {
         order: MoveOrder,
     ) -> Result<HomeView, ApiError> {
         if order.force && order.to.as_str() == self.shared.name {
-            doubt_keys_of_departed(self.shared, &queue, &[]).await?;
+            doubt_keys_of_departed(self.shared, &queue).await?;
         }
         if !order.force
             && self.elsewhere(&queue).as_ref() == Some(&order.to)
@@ -315,7 +315,7 @@ impl Homes<'_> {
         let answer = self.try_ask(|answer| Command::Home(order(answer))).await?;
         // The move then replaces each key that the current home still knows.
         if matches!(answer, HomeAnswer::Fits(_) | HomeAnswer::FitsSafely(_)) {
-            doubt_keys_of_departed(self.shared, queue, &[]).await?;
+            doubt_keys_of_departed(self.shared, queue).await?;
         }
         Ok(answer)
     }

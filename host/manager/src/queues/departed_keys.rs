@@ -11,7 +11,7 @@ use oncue_core::unit_of_work::{Adopted, DOUBTFUL_DIGEST, Unit, UsedKey};
 
 use super::ManagerState;
 use crate::contract::error::ApiError;
-use crate::contract::home::{PART_KEYS, Shipped};
+use crate::contract::home::PART_KEYS;
 
 /// Returns whether a put with the key `used` would be confirmed as a repeat.
 fn is_trusted(used: &UsedKey, now: Timestamp) -> bool {
@@ -41,7 +41,7 @@ pub(crate) async fn doubt_keys_sent_to(
     let moves = shared.homes.moves.read().clone();
     for (queue, moving) in moves {
         if moving.record.other == *manager && shared.home_elsewhere(&queue).is_none() {
-            doubt_keys_of_departed(shared, &queue, &[]).await?;
+            doubt_keys_of_departed(shared, &queue).await?;
         }
     }
     Ok(())
@@ -49,15 +49,12 @@ pub(crate) async fn doubt_keys_sent_to(
 
 /// Marks each unexpired key whose message is not on `queue`, one page at a time. Does nothing if
 /// this manager is the queue's home and has moved no message away.
-///
-/// `leaving` lists the messages that the other manager has taken, but that are still on `queue`.
 pub(crate) async fn doubt_keys_of_departed(
     shared: &ManagerState,
     queue: &QueueName,
-    leaving: &[Shipped],
 ) -> Result<(), ApiError> {
     let has_sent = (shared.homes.move_of(queue)).is_some_and(|it| it.messages > 0);
-    if !has_sent && leaving.is_empty() && shared.home_elsewhere(queue).is_none() {
+    if !has_sent && shared.home_elsewhere(queue).is_none() {
         return Ok(());
     }
     let mut after = Some(String::new());
@@ -66,10 +63,7 @@ pub(crate) async fn doubt_keys_of_departed(
         after = page.get(PART_KEYS - 1).map(|used| used.key.key.clone());
         let (now, mut adopted) = (shared.now(), Adopted::default());
         for mut used in page {
-            let is_leaving = || leaving.iter().any(|it| it.0 == used.id);
-            if is_trusted(&used, now)
-                && (is_leaving() || shared.store.find(queue, used.id)?.is_none())
-            {
+            if is_trusted(&used, now) && shared.store.find(queue, used.id)?.is_none() {
                 used.key.body_digest = Some(DOUBTFUL_DIGEST);
                 adopted.keys.push((queue.clone(), used));
             }

@@ -165,7 +165,7 @@ impl Manager {
     ) -> Staged<HomeAnswer> {
         let mut row = self.homes.row(queue);
         let Some(mut mine) = side_of(&self.shared, queue, &row, &theirs) else {
-            return at_once(self.answer_unknown_move(queue, row, &theirs, &step));
+            return at_once(self.answer_unknown_move(queue, &row, &theirs, &step));
         };
         let origin = self.shared.store.next_id().origin;
         if row.current.is_none() {
@@ -181,10 +181,10 @@ impl Manager {
                 return at_once(HomeAnswer::Refused(may_not_return(queue)));
             }
             MoveStep::Cancel => {
-                // The source removes the listed messages, so no earlier move's part may be listed.
-                row.last.retain(|_| mine.parts > 0);
+                // A source of an earlier release removes the listed messages.
+                let last = std::mem::take(&mut row.last);
+                answer = HomeAnswer::Taken(if is_ahead { last } else { Vec::new() });
                 (row.current, row.turn) = (None, row.turn + 1);
-                answer = HomeAnswer::Taken(row.last.clone());
             }
             MoveStep::Part(_, unit) if canary("move-part-taken-twice") && is_ahead => {
                 (work, answer) = (unit, HomeAnswer::Taken(row.last.clone()));
@@ -232,7 +232,7 @@ impl Manager {
     fn answer_unknown_move(
         &self,
         queue: &QueueName,
-        row: MoveRow,
+        row: &MoveRow,
         theirs: &Move,
         step: &MoveStep<Box<Unit>>,
     ) -> HomeAnswer {
@@ -255,12 +255,7 @@ impl Manager {
             MoveStep::Cancel if theirs.messages > 0 && row.turn <= theirs.turn => {
                 HomeAnswer::Refused(may_not_return(queue))
             }
-            // Only the repeat of the latest cancel may list a part, because the source removes it.
-            MoveStep::Cancel
-                if row.current.is_none() && row.turn.checked_sub(1) == Some(theirs.turn) =>
-            {
-                HomeAnswer::Taken(row.last)
-            }
+            // The messages that had arrived may have returned or been lost since, so none is listed.
             MoveStep::Cancel => HomeAnswer::Taken(Vec::new()),
             _ => HomeAnswer::Refused(
                 "this move is unknown; cancel it at the source queue manager".to_owned(),

@@ -85,7 +85,6 @@ impl Manager {
                     return Ok(at_once(Some(needs)));
                 };
                 row.shipped_to = Some(order.to.clone());
-                row.origin = Some(self.shared.store.next_id().origin);
                 row.safeguards = safeguards;
                 let mut settings = MoveSettings::of(&self.cx.catalog, &self.targets, entry);
                 settings.leaves_state = order.leave_state;
@@ -118,9 +117,7 @@ impl Manager {
             return Err(moving(queue));
         }
         let (owner, mut held) = (self.shared.new_owner(), Vec::new());
-        let origin = self.shared.store.next_id().origin;
-        let is_doubtful = record.phase == MovePhase::Cancelling && may_have_returned(&row, origin);
-        if let Some(part) = part.filter(|_| !is_doubtful) {
+        if let Some(part) = part {
             let taken = take_part(&self.shared, owner, queue, &part, &mut held);
             taken.inspect_err(|_| self.shared.store.release(owner, &held))?;
             record.parts += 1;
@@ -225,18 +222,7 @@ fn is_plugin_loading(catalog: &Catalog, entry: &QueueEntry) -> bool {
 fn abandon(row: &mut MoveRow) {
     row.turn += u64::from(row.current.take().is_some_and(|it| it.phase.is_arriving()));
     row.is_unconfirmed = false;
-    // The operator may now remove the copies that have arrived, so the source must keep its own.
     row.last.clear();
-}
-
-/// Returns whether the messages that the response to a cancel lists may have returned already, so
-/// that the local copies are the only ones. `origin` is the local store's id.
-///
-/// A restored source does not know whether they have returned. A destination of an earlier release
-/// can also list the last part of a previous move.
-fn may_have_returned(row: &MoveRow, origin: u32) -> bool {
-    row.origin.is_some_and(|it| it != origin)
-        || row.settings.as_ref().is_some_and(|it| !it.has_begun)
 }
 
 /// Locks the local copies of messages that a queue move has already transferred, so that the caller

@@ -50,8 +50,8 @@ struct MoveRow {
     /// The ids of the messages in the latest batch of an incoming queue move. The sender keeps a
     /// batch until it learns that the batch arrived, so these ids are needed to detect duplicates.
     last: Vec<Shipped>,
-    /// The id that this manager's store had when the latest move began. A restore or a repair
-    /// changes that id, and may lose messages that the other manager believes to be here.
+    /// The id that this manager's store had when the latest incoming move began. A restore or a
+    /// repair changes that id, and may lose messages that the source believes to be here.
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<u32>,
     /// The destination of the last move, if this manager was the sender.

@@ -130,6 +130,7 @@ pub(super) fn spawn(shared: &Arc<ManagerState>, queue: &QueueName, id: u64, has_
         keys_after: None,
         doubted_parts: None,
         checks_store: true,
+        has_settled_part: false,
         has_consumers,
     };
     beside_loop(shared, mover.run(id));
@@ -159,6 +160,8 @@ struct Mover {
     doubted_parts: Option<u64>,
     /// Whether the destination may have been restored or repaired since its last response.
     checks_store: bool,
+    /// Whether a cancel has asked the destination about the last part that was sent.
+    has_settled_part: bool,
     has_consumers: bool,
 }
 
@@ -192,16 +195,16 @@ impl Mover {
     }
 
     async fn step(&mut self, record: &Move) -> Result<(), MoveDelay> {
-        if record.phase != MovePhase::Cancelling
-            && let Some(users) = self.ask(HomeOrder::Users).await?
-        {
+        if record.phase == MovePhase::Cancelling {
+            return self.cancel(record).await;
+        }
+        if let Some(users) = self.ask(HomeOrder::Users).await? {
             return Err(MoveDelay::Wait(users));
         }
         let (mut next, mut last_key) = (Some(record.phase), None);
         let step = match (record.phase, self.keys_after.as_deref()) {
             (MovePhase::Pausing, _) => MoveStep::Flush,
             (MovePhase::Opening, _) => MoveStep::Open,
-            (MovePhase::Cancelling, _) => MoveStep::Cancel,
             (MovePhase::Switching, Some(after)) if self.depth() == 0 => {
                 let mut cargo;
                 (cargo, last_key) = self.keys(after)?;
@@ -210,8 +213,7 @@ impl Mover {
             }
             _ => self.part()?,
         };
-        let request = HomeRequest::Step(self.queue.clone(), record.clone(), step);
-        let part = self.send(record, request).await?;
+        let part = self.send(record, step).await?;
         match (record.phase, &part) {
             (MovePhase::Copying, Some(part)) => {
                 let count = part.len() as u64;
@@ -224,7 +226,7 @@ impl Mover {
             (MovePhase::Switching, None) if last_key.is_none() && self.depth() == 0 => {
                 next = Some(MovePhase::Opening);
             }
-            (MovePhase::Opening, None) | (MovePhase::Cancelling, _) => next = None,
+            (MovePhase::Opening, None) => next = None,
             _ => {}
         }
         let keys_after = last_key.filter(|_| part.is_none()).unwrap_or_default();
@@ -233,27 +235,51 @@ impl Mover {
         Ok(())
     }
 
+    /// Performs the next step of a cancel.
+    ///
+    /// The destination may have a part whose confirmation was lost. An empty part makes it confirm
+    /// that part, which it does only while the move is open and it still has the messages.
+    async fn cancel(&mut self, record: &Move) -> Result<(), MoveDelay> {
+        if !self.has_settled_part {
+            let empty = MoveStep::Part(Vec::new(), Cargo::default());
+            if let HomeAnswer::Taken(part) = self.request(record, empty).await? {
+                self.advance(record, Some(part), Some(record.phase)).await?;
+            }
+            self.has_settled_part = true;
+            return Ok(());
+        }
+        // The response may list messages that have since returned or been lost, so it is ignored.
+        self.send(record, MoveStep::Cancel).await?;
+        // The messages return over a channel, which does not tell this queue if they are lost.
+        self.doubt_keys().await?;
+        self.advance(record, None, None).await
+    }
+
+    async fn request(
+        &mut self,
+        record: &Move,
+        step: MoveStep<Cargo>,
+    ) -> Result<HomeAnswer, MoveDelay> {
+        let request = HomeRequest::Step(self.queue.clone(), record.clone(), step);
+        let answer = exchange(&self.shared, &record.other, request, self.checks_store).await;
+        self.checks_store = answer.is_err();
+        answer.map_err(MoveDelay::Fault)
+    }
+
     /// Sends one step, and returns the messages that the destination reports it has taken.
     async fn send(
         &mut self,
         record: &Move,
-        request: HomeRequest,
+        step: MoveStep<Cargo>,
     ) -> Result<Option<Vec<Shipped>>, MoveDelay> {
-        let answer = exchange(&self.shared, &record.other, request, self.checks_store).await;
-        self.checks_store = answer.is_err();
-        match answer.map_err(MoveDelay::Fault)? {
-            // The messages return over a channel, which does not tell this queue if they are lost.
-            HomeAnswer::Taken(part) if record.phase == MovePhase::Cancelling => {
-                self.doubt_keys(&part).await?;
-                Ok(Some(part))
-            }
+        match self.request(record, step).await? {
             HomeAnswer::Taken(part) => Ok(Some(part)),
             HomeAnswer::Done => Ok(None),
             HomeAnswer::Waits(why) => Err(MoveDelay::Wait(why)),
             // A destination that disagrees about the move may have lost the earlier parts.
             HomeAnswer::Refused(why) => {
                 if self.doubted_parts != Some(record.parts) {
-                    self.doubt_keys(&[]).await?;
+                    self.doubt_keys().await?;
                     self.doubted_parts = Some(record.parts);
                 }
                 Err(MoveDelay::Fault(describe_refusal(&record.other, &why)))
@@ -266,8 +292,8 @@ impl Mover {
         }
     }
 
-    async fn doubt_keys(&self, leaving: &[Shipped]) -> Result<(), MoveDelay> {
-        let marked = doubt_keys_of_departed(&self.shared, &self.queue, leaving).await;
+    async fn doubt_keys(&self) -> Result<(), MoveDelay> {
+        let marked = doubt_keys_of_departed(&self.shared, &self.queue).await;
         marked.map_err(|error| MoveDelay::Fault(error.message))
     }
 

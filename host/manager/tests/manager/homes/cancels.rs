@@ -2,7 +2,6 @@
 
 use oncue_manager::contract::home::MoveOrder;
 
-use super::doubtful_keys::repair;
 use super::{A, B, Net, cancel, to};
 use crate::values::name;
 
@@ -60,9 +59,29 @@ fn a_cancel_keeps_the_copies_if_the_move_was_forced_at_the_destination() {
 }
 
 #[test]
-fn a_cancel_keeps_the_copies_of_a_source_that_was_restored_during_the_move() {
-    let mut net = repair(unconfirmed(), A);
-    assert_eq!(cancel_and_count(&mut net), 6);
+fn a_cancel_keeps_the_messages_of_an_older_copy_of_the_source() {
+    let mut net = unconfirmed();
+    let copy = net.at[A].memory.copied(1);
+    assert_eq!(cancel_and_count(&mut net), 3);
+    net.cut = Some((A, B));
+    net.start_over(A, copy);
+    assert_eq!(cancel_and_count(&mut net), 3);
+}
+
+#[test]
+fn a_cancel_leaves_each_message_once_although_responses_are_lost() {
+    for steps in 0..8 {
+        let mut net = unconfirmed();
+        net.order(A, cancel(A)).unwrap();
+        net.cut = None;
+        (0..steps).for_each(|_| net.step());
+        net.loses_answers = true;
+        net.run(3);
+        net.crash(A);
+        net.loses_answers = false;
+        net.run(30);
+        assert_eq!((net.phase(A), net.at[A].depth("q")), (None, 3), "{steps}");
+    }
 }
 
 #[test]

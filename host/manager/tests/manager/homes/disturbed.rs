@@ -9,21 +9,20 @@
 //! - once the managers agree again, no put is confirmed as the repeat of a lost message.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use fastrand::Rng;
 use oncue_core::home::PART_MESSAGES;
-use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
+use oncue_core::unit_of_work::{Disposition, OwnerId, RecordChange, RecordKind, Settle, Unit};
 use oncue_manager::contract::channel::ResetChoice;
 use oncue_manager::contract::home::MoveOrder;
 use oncue_store::Store as _;
-use oncue_store::backup::RESTORED_ROW;
+use oncue_store::backup::{LOSS_ACCEPTED_ROW, RESTORED_ROW};
 use oncue_store::memory::MemoryStore;
 
 use super::{A, B, C, Net, cancel, keyed, to};
-use crate::rig::Rig;
 use crate::values::{name, request};
 
+const QUEUES: [&str; 5] = ["q", "to.a", "to.b", "to.c", "oncue.dead-letter"];
 const SITES: [usize; 3] = [A, B, C];
 
 struct Run {
@@ -36,7 +35,8 @@ struct Run {
     expected: BTreeSet<usize>,
     /// The messages whose last copy a restore has removed.
     lost: BTreeSet<usize>,
-    was_forced: bool,
+    /// Whether a forced move or an unrecognised copy may have given the queue two homes.
+    is_unguarded: bool,
     restored: BTreeSet<usize>,
     /// What has happened so far, for the message of a failure.
     history: Vec<String>,
@@ -51,7 +51,7 @@ impl Run {
             count: 0,
             expected: BTreeSet::new(),
             lost: BTreeSet::new(),
-            was_forced: false,
+            is_unguarded: false,
             restored: BTreeSet::new(),
             history: vec![format!("seed {seed}")],
         }
@@ -74,6 +74,12 @@ impl Run {
             4..13 if home != other => self.order("move", home, to(other)),
             4..13 => self.order("move", home, to(usize::from(home == A))),
             13 if self.is_stuck() => self.force(site, other),
+            14 | 15 if is_moving => {
+                let store = &self.net.at[home].memory;
+                self.backups[home] = Some(store.copied(store.next_id().origin));
+                self.net.loses_answers = true;
+                format!("back up {home} and lose responses")
+            }
             14..16 => {
                 self.net.cut = Some((site, other));
                 format!("cut {site} to {other}")
@@ -151,7 +157,7 @@ impl Run {
     }
 
     fn force(&mut self, site: usize, home: usize) -> String {
-        self.was_forced = true;
+        self.is_unguarded = true;
         let order = MoveOrder {
             force: true,
             ..to(home)
@@ -159,33 +165,39 @@ impl Run {
         self.order("force", site, order)
     }
 
+    /// Restores a backup, starts a copy that the host cannot recognise, or loses messages in a repair.
     fn restore(&mut self, site: usize) -> String {
         // A response that was sent before the restore must take effect before the loss is counted.
         (0..15).for_each(|turn| self.net.poll_tasks(turn % 3, 0));
-        let Some(backup) = &self.backups[site] else {
-            return "nothing".to_owned();
+        let current = self.net.at[site].memory.clone();
+        let (origin, renewed) = (current.next_id().origin, self.random.u32(10..));
+        let (action, store) = match (&self.backups[site], self.random.u8(..3)) {
+            (Some(backup), 0) => {
+                self.is_unguarded = true;
+                ("start a copy of", backup.copied(backup.next_id().origin))
+            }
+            (Some(backup), 1) => {
+                let original = backup.next_id().origin;
+                (
+                    "restore",
+                    marked(&backup.copied(renewed), RESTORED_ROW, original),
+                )
+            }
+            _ => {
+                let store = current.copied(renewed);
+                lose_first_message(&store, QUEUES[self.random.usize(..3)]);
+                ("repair", marked(&store, LOSS_ACCEPTED_ROW, origin))
+            }
         };
-        let store = Arc::new(backup.copied(self.random.u32(10..)));
-        store.skip_range();
-        let marker = RecordChange {
-            kind: RecordKind::Host,
-            name: RESTORED_ROW.to_owned(),
-            value: Some(backup.next_id().origin.to_string().into()),
-        };
-        let unit = Unit {
-            records: vec![marker],
-            ..Unit::default()
-        };
-        store.commit(unit).wait().unwrap();
-        let store = Arc::new(store.restarted(false));
-        self.net.wires[site] = Arc::default();
-        let (config, clock) = (self.net.config(site), self.net.at[site].clock.clone());
-        self.net.at[site] = Rig::over(config, store.clone(), store, clock);
+        self.net.start_over(site, store);
         self.restored.insert(site);
         let stored = self.stored();
-        self.lost.extend(self.expected.difference(&stored));
+        // A real repair marks the keys of the messages that it drops.
+        if action != "repair" {
+            self.lost.extend(self.expected.difference(&stored));
+        }
         self.expected.retain(|it| stored.contains(it));
-        format!("restore {site}")
+        format!("{action} {site}")
     }
 
     fn reset_channels(&mut self) -> String {
@@ -206,7 +218,7 @@ impl Run {
     fn stored(&self) -> BTreeSet<usize> {
         let mut numbers = BTreeSet::new();
         for rig in &self.net.at {
-            for queue in ["q", "to.a", "to.b", "to.c", "oncue.dead-letter"] {
+            for queue in QUEUES {
                 let all = rig.memory.earliest(&name(queue), usize::MAX, u64::MAX);
                 for found in all.unwrap() {
                     let body = rig.handle.messages().body(&found.message.body);
@@ -235,7 +247,7 @@ impl Run {
         let missing = self.expected.difference(&stored).next();
         assert!(missing.is_none(), "{history}\nlost {missing:?}");
         let homes = Vec::from_iter(SITES.into_iter().filter(|it| self.delivers(*it)));
-        if let (Some(home), false) = (homes.first(), self.was_forced) {
+        if let (Some(home), false) = (homes.first(), self.is_unguarded) {
             assert!(homes.len() == 1, "{history}\n{homes:?} all deliver");
             // A restore can bring back the destination's record of a move that has long ended.
             let is_moving = SITES.into_iter().any(|it| {
@@ -279,6 +291,43 @@ impl Run {
             }
         }
         self.check("resend the lost messages");
+    }
+}
+
+/// Returns `store` with the record that a restore or a repair leaves.
+fn marked(store: &MemoryStore, record: &str, original: u32) -> MemoryStore {
+    store.skip_range();
+    let marker = RecordChange {
+        kind: RecordKind::Host,
+        name: record.to_owned(),
+        value: Some(original.to_string().into()),
+    };
+    let unit = Unit {
+        records: vec![marker],
+        ..Unit::default()
+    };
+    store.commit(unit).wait().unwrap();
+    store.restarted(false)
+}
+
+fn lose_first_message(store: &MemoryStore, queue: &str) {
+    let (queue, owner) = (name(queue), OwnerId(1));
+    let Some(first) = store.earliest(&queue, 1, u64::MAX).unwrap().pop() else {
+        return;
+    };
+    let id = first.message.header.id;
+    if store.take_any(owner, &queue, id).unwrap().is_some() {
+        let removal = Settle {
+            queue,
+            sequence: id.sequence,
+            disposition: Disposition::Remove,
+        };
+        let unit = Unit {
+            owner: Some(owner),
+            settles: vec![removal],
+            ..Unit::default()
+        };
+        store.commit(unit).wait().unwrap();
     }
 }
 

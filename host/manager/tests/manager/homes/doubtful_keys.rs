@@ -111,7 +111,7 @@ fn repaired() -> Net {
     repair(half_moved(), B)
 }
 
-pub(super) fn repair(mut net: Net, site: usize) -> Net {
+fn repair(mut net: Net, site: usize) -> Net {
     net.crash(site);
     // This store cannot be repaired, so the test changes the id that the move has recorded for it.
     let records = net.at[site].memory.recovered().records;

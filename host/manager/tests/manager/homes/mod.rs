@@ -166,6 +166,13 @@ impl Net {
         self.at.insert(site, rig);
     }
 
+    /// Replaces the manager at `site` by one that starts with `store`.
+    fn start_over(&mut self, site: usize, store: MemoryStore) {
+        self.wires[site] = Arc::default();
+        let (store, clock) = (Arc::new(store), self.at[site].clock.clone());
+        self.at[site] = Rig::over(self.config(site), store.clone(), store, clock);
+    }
+
     fn deliver(&mut self, to: usize, request: Bytes) -> Result<Bytes, ApiError> {
         let handle = self.at[to].handle.clone();
         self.at[to].ask(handle.channels().receive(self.rights.clone(), request))
