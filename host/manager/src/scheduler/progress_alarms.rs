@@ -96,8 +96,10 @@ impl Stalls {
             stall.streak = self.streaks.remove(queue);
         }
         // The queue's new home reports on it from now on.
-        let has_moved = || entry.attributes.home_elsewhere(&cx.shared.name).is_some();
-        stall.missed.take_if(|_| has_moved());
+        let has_moved = entry.attributes.home_elsewhere(&cx.shared.name).is_some();
+        stall.missed.take_if(|_| has_moved);
+        // Messages that a move has left behind are waiting for the channel to the home.
+        let has_strays = has_moved && cx.shared.check_no_move(queue).is_ok();
         let has_missed = stall.missed.is_some();
         let seen = Observation {
             queue,
@@ -106,7 +108,8 @@ impl Stalls {
             may_be_drained: (has_failed || was_failing) && may_be_drained(cx, entry, state),
             is_declared: state.declared.is_some(),
             // People get single replies and dead letters without meaning to consume the rest.
-            has_consumers: has_consumers(cx, entry) && !dead_letters.has_only_dead_letters(queue),
+            has_consumers: has_strays
+                || (has_consumers(cx, entry) && !dead_letters.has_only_dead_letters(queue)),
             may_wait: cx.consumed.may_wait(entry, state.declaration()),
             is_blocked: has_missed && (is_blocked(cx, entry) || channels.holds(entry)),
             now,

@@ -327,3 +327,26 @@ fn a_restored_old_home_holds_a_queue_whose_unfinished_move_it_has_forgotten() {
     force_home(&mut net, B, A);
     net.until(|net| net.get(A).is_ok());
 }
+
+#[test]
+fn messages_that_cannot_be_forwarded_to_their_home_raise_an_alarm() {
+    let mut net = Net::new();
+    net.define("q", &[("trigger", "none")]);
+    let bodies = net.fill(3);
+    force_home(&mut net, B, B);
+    net.order(
+        A,
+        MoveOrder {
+            force: true,
+            ..to(B)
+        },
+    )
+    .unwrap();
+    let handle = net.at[A].handle.clone();
+    net.at[A].ask(handle.channels().delete(to(B).to)).unwrap();
+    let define = |net: &mut Net| {
+        crate::channels::define(&mut net.at[A], "b", &[("url", "https://peer.example")]).unwrap();
+    };
+    check_outage(&mut net, ("no-progress", "q"), |_| {}, define);
+    assert_eq!(net.at[B].bodies("q"), bodies);
+}
