@@ -130,7 +130,7 @@ impl<'a> Arrivals<'a> {
                 // The message already had a position in its group, which `carried.id` may not show.
                 FirstId::Unknown.store(&mut put.header);
             }
-            match self.direct(&mut put, carried.is_stray, faults) {
+            match self.direct(&mut put, carried, faults) {
                 Ok(()) => {}
                 Err(Obstacle::Repeat(repeat)) => {
                     self.repeats.push((carried.id, repeat));
@@ -268,15 +268,14 @@ impl<'a> Arrivals<'a> {
     /// Validates a put from another queue manager, and sets its destination to the queue that will
     /// store it.
     ///
-    /// `is_stray` means that the sender forwarded the message because its queue has moved away.
-    /// `faults` describes any errors already found in the message's header.
+    /// `faults` describes any errors already found in the header of the message `carried`.
     ///
     /// # Errors
     /// The reason why the message cannot be delivered.
     fn direct(
         &mut self,
         put: &mut Put,
-        is_stray: bool,
+        carried: &Carried,
         faults: Option<String>,
     ) -> Result<(), Obstacle> {
         let target = &put.queue;
@@ -290,7 +289,7 @@ impl<'a> Arrivals<'a> {
             return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
         }
         let is_returning =
-            is_stray && self.shared.homes.shipped_to.read().get(target) == Some(self.from);
+            carried.is_stray && self.shared.homes.shipped_to.read().get(target) == Some(self.from);
         (self.sender().check_names(put, is_returning))
             .map_err(|error| Obstacle::Lasting(DeadLetterReason::NotPermitted, error.message))?;
         let route = self.shared.route(target).map_err(|error| *error)?;
@@ -308,6 +307,13 @@ impl<'a> Arrivals<'a> {
             // No limit applies, because the message returns from a cancelled move.
             *self.added.entry(target.clone()).or_default() += 1;
             put.key = None;
+            if let Some(name) = carried
+                .put_by
+                .as_ref()
+                .filter(|it| it.len() <= put::MAX_TEXT)
+            {
+                put.header.put_by = Some(name.clone());
+            }
             return Ok(());
         }
         let is_backout = put.dead_letter.is_some() && !is_relayed;

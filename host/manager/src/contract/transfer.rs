@@ -174,6 +174,10 @@ pub struct Carried {
     /// now being forwarded there. See [`Envelope::is_stray`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stray: bool,
+    /// The original sender of a stray message. It is trusted only by a manager that has moved the
+    /// queue to the sending manager.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub put_by: Option<String>,
     /// If the message is a dead letter, its dead-letter details and the time since it was
     /// dead-lettered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -262,6 +266,7 @@ impl Carried {
             body,
             key: envelope.key.clone(),
             is_stray: envelope.is_stray,
+            put_by: header.put_by.filter(|_| envelope.is_stray),
             dead_letter: None,
             amqp: header.amqp,
             ttl: envelope.ttl,

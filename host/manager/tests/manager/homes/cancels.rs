@@ -3,7 +3,7 @@
 use oncue_manager::contract::home::MoveOrder;
 
 use super::{A, B, Net, cancel, to};
-use crate::values::name;
+use crate::values::{name, plain};
 
 /// Returns managers that both have three messages, because A has missed B's confirmation.
 pub(super) fn unconfirmed() -> Net {
@@ -94,4 +94,29 @@ fn a_cancel_is_refused_if_the_destination_has_lost_the_queue() {
     net.order(A, cancel(A)).unwrap();
     net.run(40);
     assert!(net.home(A).sentence.contains("may be lost"));
+}
+
+#[test]
+fn only_a_manager_that_has_moved_the_queue_trusts_the_sender_of_a_forwarded_message() {
+    let put_by = |net: &Net, site: usize| net.at[site].browse("q").remove(0).message.header.put_by;
+    let mut net = Net::new();
+    let handle = net.at[A].handle.clone();
+    let put = handle.put(vec![plain("q", "m")], Some("app".to_owned()));
+    net.at[A].ask(put).unwrap();
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.at[A].depth("q") == 0);
+    assert_eq!(cancel_and_count(&mut net), 1);
+    assert_eq!(put_by(&net, A).unwrap(), "app");
+    for site in [B, A] {
+        net.order(
+            site,
+            MoveOrder {
+                force: true,
+                ..to(B)
+            },
+        )
+        .unwrap();
+    }
+    net.until(|net| net.at[B].depth("q") == 1);
+    assert_eq!(put_by(&net, B).unwrap(), "channel/a");
 }
