@@ -196,8 +196,9 @@ impl Manager {
             _ if is_ahead => return at_once(HomeAnswer::Taken(row.last)),
             _ if mine.parts != theirs.parts => {
                 return at_once(HomeAnswer::Refused(format!(
-                    "{arrived} messages have arrived but {sent} were sent. One queue manager was \
-                     restored to an earlier state, so some messages are lost or duplicated. Choose \
+                    "the move's progress differs from the source's: {arrived} messages have \
+                     arrived, and {sent} were sent. One queue manager was restored to an earlier \
+                     state, so messages or idempotency keys may be lost or duplicated. Choose \
                      either queue manager as the queue's HOME, and run \"oncue queue move {queue} \
                      --to HOME --force\" at both",
                     arrived = mine.messages,

@@ -201,15 +201,17 @@ impl Mover {
         if let Some(users) = self.ask(HomeOrder::Users).await? {
             return Err(MoveDelay::Wait(users));
         }
+        if record.phase == MovePhase::Opening && self.checks_store {
+            self.resend_keys(record).await?;
+        }
         let (mut next, mut last_key) = (Some(record.phase), None);
         let step = match (record.phase, self.keys_after.as_deref()) {
             (MovePhase::Pausing, _) => MoveStep::Flush,
             (MovePhase::Opening, _) => MoveStep::Open,
             (MovePhase::Switching, Some(after)) if self.depth() == 0 => {
-                let mut cargo;
-                (cargo, last_key) = self.keys(after)?;
-                cargo.scheduled_until = self.ask(HomeOrder::ScheduledUntil).await?;
-                MoveStep::Keys(cargo)
+                let step;
+                (step, last_key) = self.keys(after).await?;
+                step
             }
             _ => self.part()?,
         };
@@ -232,6 +234,18 @@ impl Mover {
         let keys_after = last_key.filter(|_| part.is_none()).unwrap_or_default();
         self.advance(record, part, next).await?;
         self.keys_after = (record.phase == MovePhase::Switching).then_some(keys_after);
+        Ok(())
+    }
+
+    /// Sends all keys again, because the destination may have been restored to a state without them.
+    /// It refuses them if it has already opened the queue.
+    async fn resend_keys(&mut self, record: &Move) -> Result<(), MoveDelay> {
+        let mut after = Some(String::new());
+        while let Some(cursor) = after {
+            let (step, last_key) = self.keys(&cursor).await?;
+            let answer = self.request(record, step).await?;
+            after = last_key.filter(|_| matches!(answer, HomeAnswer::Done));
+        }
         Ok(())
     }
 
@@ -361,8 +375,9 @@ impl Mover {
     }
 
     /// Reads the next page of the queue's idempotency keys, to send to the destination manager.
-    /// Returns the batch to send, and a cursor if more keys may follow.
-    fn keys(&self, after: &str) -> Result<(Cargo, Option<String>), StoreError> {
+    /// Returns the step to send, and a cursor if more keys may follow.
+    async fn keys(&self, after: &str) -> Result<(MoveStep<Cargo>, Option<String>), MoveDelay> {
+        let scheduled_until = self.ask(HomeOrder::ScheduledUntil).await?;
         let mut keys = self.shared.store.keys(&self.queue, after, PART_KEYS)?;
         let now = self.shared.now();
         let last = keys.get(PART_KEYS - 1).map(|used| used.key.key.clone());
@@ -375,9 +390,10 @@ impl Mover {
         let cargo = Cargo {
             keys: carried.map(|(id, key)| (key, id)).collect(),
             has_consumers: self.has_consumers,
+            scheduled_until,
             ..Cargo::default()
         };
-        Ok((cargo, last))
+        Ok((MoveStep::Keys(cargo), last))
     }
 
     async fn advance(

@@ -1,6 +1,6 @@
 //! A put is not confirmed as the repeat of a message that a disturbed move may have lost.
 
-use oncue_core::home::PART_MESSAGES;
+use oncue_core::home::{MovePhase, PART_MESSAGES};
 use oncue_core::unit_of_work::{RecordChange, Unit};
 use oncue_manager::ApiError;
 use oncue_manager::contract::home::MoveOrder;
@@ -191,5 +191,33 @@ fn a_new_home_that_restarted_during_the_move_doubts_only_non_persistent_keys() {
         net.crash(B);
         net.finish();
         assert_eq!(put(&mut net, B, 0).is_ok(), persistence == "persistent");
+    }
+}
+
+#[test]
+fn a_new_home_that_goes_back_to_any_state_of_the_move_stores_no_repeat_twice() {
+    for steps in 0..20 {
+        let mut net = Net::new();
+        put(&mut net, A, 0).unwrap();
+        net.order(A, to(B)).unwrap();
+        let mut copy = net.at[B].memory.copied(2);
+        for step in 0.. {
+            if net.phase(A) == Some(MovePhase::Opening) {
+                break;
+            }
+            if step <= steps {
+                copy = net.at[B].memory.copied(2);
+            }
+            net.step();
+        }
+        net.crash(A);
+        net.start_over(B, copy);
+        net.run(10);
+        if net.phase(B).is_none() && net.home(B).is_here {
+            put(&mut net, B, 0).unwrap();
+            assert_eq!(net.at[B].depth("q"), 1, "{steps}");
+        } else {
+            assert!(net.home(A).sentence.contains("--force"), "{steps}");
+        }
     }
 }
