@@ -23,6 +23,7 @@ use super::{A, B, C, Net, cancel, keyed, to};
 use crate::values::{name, request};
 
 const QUEUES: [&str; 5] = ["q", "to.a", "to.b", "to.c", "oncue.dead-letter"];
+const COPY: &str = "start a copy of";
 const SITES: [usize; 3] = [A, B, C];
 
 struct Run {
@@ -174,7 +175,7 @@ impl Run {
         let (action, store) = match (&self.backups[site], self.random.u8(..3)) {
             (Some(backup), 0) => {
                 self.is_unguarded = true;
-                ("start a copy of", backup.copied(backup.next_id().origin))
+                (COPY, backup.copied(backup.next_id().origin))
             }
             (Some(backup), 1) => {
                 let original = backup.next_id().origin;
@@ -191,7 +192,9 @@ impl Run {
         };
         self.net.start_over(site, store);
         self.restored.insert(site);
-        let stored = self.stored();
+        // A copy cannot tell that a batch which its receiver confirms has since moved here.
+        let is_kept = |at, queue: &str| at != site || action != COPY || !queue.starts_with("to.");
+        let stored = self.stored(is_kept);
         // A real repair marks the keys of the messages that it drops.
         if action != "repair" {
             self.lost.extend(self.expected.difference(&stored));
@@ -215,10 +218,10 @@ impl Run {
         action
     }
 
-    fn stored(&self) -> BTreeSet<usize> {
+    fn stored(&self, is_selected: impl Fn(usize, &str) -> bool) -> BTreeSet<usize> {
         let mut numbers = BTreeSet::new();
-        for rig in &self.net.at {
-            for queue in QUEUES {
+        for (site, rig) in self.net.at.iter().enumerate() {
+            for queue in QUEUES.into_iter().filter(|it| is_selected(site, it)) {
                 let all = rig.memory.earliest(&name(queue), usize::MAX, u64::MAX);
                 for found in all.unwrap() {
                     let body = rig.handle.messages().body(&found.message.body);
@@ -243,7 +246,7 @@ impl Run {
             format!("{} {depth} {moving:?}", view.home)
         });
         self.history.push(format!("{action}: {views:?}"));
-        let (stored, history) = (self.stored(), self.history.join("\n"));
+        let (stored, history) = (self.stored(|_, _| true), self.history.join("\n"));
         let missing = self.expected.difference(&stored).next();
         assert!(missing.is_none(), "{history}\nlost {missing:?}");
         let homes = Vec::from_iter(SITES.into_iter().filter(|it| self.delivers(*it)));
