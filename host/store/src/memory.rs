@@ -96,7 +96,8 @@ impl MemoryStore {
         self.recover(model, origin, unclean)
     }
 
-    /// Simulates a backup and its restore by copying all data into a new store with the id `origin`.
+    /// Simulates a backup and its restore by copying all data into a new store with the id
+    /// `origin`.
     #[must_use]
     pub fn copied(&self, origin: u32) -> Self {
         let model = self.inner.lock().model.clone();

@@ -268,7 +268,8 @@ impl Homes<'_> {
             }
             HomeRequest::UnknownHomes(mut queues, known) => {
                 let is_unknown = |home: ManagerName| home != *from && !known.contains(&home);
-                // The sender has lost its record of this move, and may have lost the moved messages.
+                // The sender has lost its record of this move, and may have lost the moved
+                // messages.
                 let is_arriving = |it: Move| it.other == *from && it.phase.is_arriving();
                 queues.retain(|queue| match rights.queues.has(queue) {
                     true => {

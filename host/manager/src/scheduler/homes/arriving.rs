@@ -60,6 +60,18 @@ fn may_not_return(queue: &QueueName) -> String {
     )
 }
 
+/// Returns the error text for a move whose two ends disagree about its progress.
+fn out_of_step(queue: &QueueName, mine: &Move, theirs: &Move) -> String {
+    format!(
+        "the move's progress differs from the source's: {arrived} messages have arrived, and \
+         {sent} were sent. One queue manager was restored to an earlier state, so messages or \
+         idempotency keys may be lost or duplicated. Choose either queue manager as the queue's \
+         HOME, and run \"oncue queue move {queue} --to HOME --force\" at both",
+        arrived = mine.messages,
+        sent = theirs.messages
+    )
+}
+
 impl HomeTable {
     pub(super) fn check_arrival(
         &self,
@@ -195,15 +207,7 @@ impl Manager {
             }
             _ if is_ahead => return at_once(HomeAnswer::Taken(row.last)),
             _ if mine.parts != theirs.parts => {
-                return at_once(HomeAnswer::Refused(format!(
-                    "the move's progress differs from the source's: {arrived} messages have \
-                     arrived, and {sent} were sent. One queue manager was restored to an earlier \
-                     state, so messages or idempotency keys may be lost or duplicated. Choose \
-                     either queue manager as the queue's HOME, and run \"oncue queue move {queue} \
-                     --to HOME --force\" at both",
-                    arrived = mine.messages,
-                    sent = theirs.messages
-                )));
+                return at_once(HomeAnswer::Refused(out_of_step(queue, &mine, &theirs)));
             }
             MoveStep::Part(shipped, unit) => {
                 mine.parts += 1;
@@ -256,7 +260,8 @@ impl Manager {
             MoveStep::Cancel if theirs.messages > 0 && row.turn <= theirs.turn => {
                 HomeAnswer::Refused(may_not_return(queue))
             }
-            // The messages that had arrived may have returned or been lost since, so none is listed.
+            // The messages that had arrived may have returned or been lost since, so none is
+            // listed.
             MoveStep::Cancel => HomeAnswer::Taken(Vec::new()),
             _ => HomeAnswer::Refused(
                 "this move is unknown; cancel it at the source queue manager".to_owned(),
@@ -301,8 +306,8 @@ impl Manager {
     }
 }
 
-/// Marks the selected idempotency keys that `unit` adopts, so that a put with one of them is refused
-/// instead of being confirmed as the repeat of a message that may be lost.
+/// Marks the selected idempotency keys that `unit` adopts, so that a put with one of them is
+/// refused instead of being confirmed as the repeat of a message that may be lost.
 fn with_doubtful_keys(mut unit: Box<Unit>, is_selected: fn(&UsedKey) -> bool) -> Box<Unit> {
     for (_, used) in unit.adopted.iter_mut().flat_map(|it| &mut it.keys) {
         if is_selected(used) {

@@ -237,8 +237,8 @@ impl Mover {
         Ok(())
     }
 
-    /// Sends all keys again, because the destination may have been restored to a state without them.
-    /// It refuses them if it has already opened the queue.
+    /// Sends all keys again, because the destination may have been restored to a state without
+    /// them. It refuses them if it has already opened the queue.
     async fn resend_keys(&mut self, record: &Move) -> Result<(), MoveDelay> {
         let mut after = Some(String::new());
         while let Some(cursor) = after {

@@ -166,7 +166,8 @@ impl Run {
         self.order("force", site, order)
     }
 
-    /// Restores a backup, starts a copy that the host cannot recognise, or loses messages in a repair.
+    /// Restores a backup, starts a copy that the host cannot recognise, or loses messages in a
+    /// repair.
     fn restore(&mut self, site: usize) -> String {
         // A response that was sent before the restore must take effect before the loss is counted.
         (0..15).for_each(|turn| self.net.poll_tasks(turn % 3, 0));
@@ -338,10 +339,10 @@ fn number_in(body: &[u8]) -> usize {
     std::str::from_utf8(body).unwrap().parse().unwrap()
 }
 
-/// `MOVE_SEEDS=100..5000` runs other seeds.
+/// `ONCUE_MOVE_SEEDS=100..5000` runs other seeds.
 #[test]
 fn no_sequence_of_moves_and_restores_loses_a_message() {
-    let seeds = std::env::var("MOVE_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
+    let seeds = std::env::var("ONCUE_MOVE_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
     let (first, end) = seeds.split_once("..").unwrap();
     for seed in first.parse().unwrap()..end.parse().unwrap() {
         let mut run = Run::new(seed);
