@@ -288,8 +288,7 @@ impl<'a> Arrivals<'a> {
             );
             return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
         }
-        let is_returning =
-            carried.is_stray && self.shared.homes.shipped_to.read().get(target) == Some(self.from);
+        let is_returning = self.is_returning(target, carried);
         (self.sender().check_names(put, is_returning))
             .map_err(|error| Obstacle::Lasting(DeadLetterReason::NotPermitted, error.message))?;
         let route = self.shared.route(target).map_err(|error| *error)?;
@@ -304,16 +303,7 @@ impl<'a> Arrivals<'a> {
             return Ok(());
         }
         if is_returning && !is_relayed {
-            // No limit applies, because the message returns from a cancelled move.
-            *self.added.entry(target.clone()).or_default() += 1;
-            put.key = None;
-            if let Some(name) = carried
-                .put_by
-                .as_ref()
-                .filter(|it| it.len() <= put::MAX_TEXT)
-            {
-                put.header.put_by = Some(name.clone());
-            }
+            self.accept_return(put, carried);
             return Ok(());
         }
         let is_backout = put.dead_letter.is_some() && !is_relayed;
@@ -346,6 +336,26 @@ impl<'a> Arrivals<'a> {
             key.until = self.shared.now().after(window);
         }
         Ok(())
+    }
+
+    /// Returns whether `carried` is a message that a move of `queue` has taken from here to the
+    /// sender. A message that was put or backed out after that move cannot be one.
+    fn is_returning(&self, queue: &QueueName, carried: &Carried) -> bool {
+        let age = carried.dead_letter.as_ref().map_or(carried.age, |it| it.1);
+        carried.is_stray
+            && (self.shared.homes.shipped_to.read().get(queue))
+                .is_some_and(|(to, until)| to == self.from && age >= self.arrival.since(*until))
+    }
+
+    /// Accepts a message that returns from a move. No limit applies, because it was here before.
+    fn accept_return(&mut self, put: &mut Put, carried: &Carried) {
+        *self.added.entry(put.queue.clone()).or_default() += 1;
+        put.key = None;
+        if let Some(name) = &carried.put_by
+            && name.len() <= put::MAX_TEXT
+        {
+            put.header.put_by = Some(name.clone());
+        }
     }
 
     /// Reserves room for `put` on its queue, or fails if the queue is full. Messages that arrived

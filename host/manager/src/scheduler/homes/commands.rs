@@ -69,10 +69,13 @@ impl Manager {
     pub(super) fn stage_move(
         &mut self,
         queue: &QueueName,
-        new: MoveRow,
+        mut new: MoveRow,
         home: Option<ManagerName>,
         now: Timestamp,
     ) -> Staged<()> {
+        if (self.shared.homes.move_of(queue)).is_some_and(|it| !it.phase.is_arriving()) {
+            new.shipped_until = Some(now);
+        }
         let entry = self.cx.catalog.queues.get(queue);
         let altered = entry.zip(home).map(|(entry, home)| {
             let mut definition = entry.definition.clone();
@@ -94,7 +97,8 @@ impl Manager {
                 .set_queue_alarm(queue, Alarm::HomeDisputed, None, now);
         }
         let current = new.current.clone();
-        note_shipment(&self.shared, queue, new.shipped_to.clone());
+        let shipment = new.shipped_to.clone().zip(new.shipped_until);
+        note_shipment(&self.shared, queue, shipment);
         self.homes.rows.insert(queue.clone(), new);
         let mut moves = self.shared.homes.moves.write();
         let mut before = moves.remove(queue);

@@ -56,6 +56,9 @@ struct MoveRow {
     origin: Option<u32>,
     /// The destination of the last move, if this manager was the sender.
     shipped_to: Option<ManagerName>,
+    /// The time of that move's last step. No later message can have left with the move.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shipped_until: Option<Timestamp>,
     /// A snapshot of the queue's pauses and limits, taken when it last began moving to another
     /// manager. Used to detect changes that an operator makes during the move.
     safeguards: Safeguards,
@@ -173,7 +176,7 @@ impl HomeTable {
     }
 }
 
-fn note_shipment(shared: &ManagerState, queue: &QueueName, to: Option<ManagerName>) {
+fn note_shipment(shared: &ManagerState, queue: &QueueName, to: Option<(ManagerName, Timestamp)>) {
     let mut shipped_to = shared.homes.shipped_to.write();
     match to {
         Some(to) => shipped_to.insert(queue.clone(), to),

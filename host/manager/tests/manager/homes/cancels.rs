@@ -3,7 +3,7 @@
 use oncue_manager::contract::home::MoveOrder;
 
 use super::{A, B, Net, cancel, to};
-use crate::values::{name, plain};
+use crate::values::{name, plain, trapped};
 
 /// Returns managers that both have three messages, because A has missed B's confirmation.
 pub(super) fn unconfirmed() -> Net {
@@ -119,4 +119,20 @@ fn only_a_manager_that_has_moved_the_queue_trusts_the_sender_of_a_forwarded_mess
     }
     net.until(|net| net.at[B].depth("q") == 1);
     assert_eq!(put_by(&net, B).unwrap(), "channel/a");
+}
+
+#[test]
+fn a_message_that_is_backed_out_after_a_cancel_does_not_count_as_returning() {
+    let mut net = Net::new();
+    let attributes = [("backout-queue", "q"), ("backout-threshold", "1")];
+    net.at[B].plugin("p", &[], &[("w", &attributes)]);
+    let handle = net.at[B].handle.clone();
+    let put = handle.put(vec![plain("w", "m")], Some("app".to_owned()));
+    net.at[B].ask(put).unwrap();
+    net.order(A, to(B)).unwrap();
+    assert_eq!(cancel_and_count(&mut net), 0);
+    net.at[B].run(|_| trapped());
+    net.until(|net| net.at[A].depth("q") == 1);
+    let header = net.at[A].browse("q").remove(0).message.header;
+    assert_eq!(header.put_by.unwrap(), "channel/b");
 }
