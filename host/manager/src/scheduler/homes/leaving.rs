@@ -142,8 +142,9 @@ fn check_cancel(
     settings: Option<&MoveSettings>,
     order: &MoveOrder,
 ) -> Result<(), ApiError> {
-    // The source keeps a batch until the destination acknowledges it.
-    let may_have_arrived = settings.is_some_and(|it| it.has_begun) && entry.counts.depth() > 0;
+    // The source keeps a batch until the destination acknowledges it. A move that an earlier
+    // release began has no settings.
+    let may_have_arrived = settings.is_none_or(|it| it.has_begun) && entry.counts.depth() > 0;
     let is_allowed = order.allow_reorder || record.phase == MovePhase::Cancelling;
     if is_allowed || (record.messages == 0 && !may_have_arrived) {
         return Ok(());

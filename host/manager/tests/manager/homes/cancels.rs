@@ -136,3 +136,10 @@ fn a_message_that_is_backed_out_after_a_cancel_does_not_count_as_returning() {
     let header = net.at[A].browse("q").remove(0).message.header;
     assert_eq!(header.put_by.unwrap(), "channel/b");
 }
+
+#[test]
+fn a_cancel_of_a_move_that_an_earlier_release_began_needs_permission_to_reorder() {
+    let mut net = unconfirmed();
+    super::doubtful_keys::edit_move_record(&mut net, A, |row| row["settings"] = ().into());
+    super::refused(net.order(A, to(A)), "--allow-reorder");
+}

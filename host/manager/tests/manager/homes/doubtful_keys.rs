@@ -112,13 +112,25 @@ fn repaired() -> Net {
 }
 
 fn repair(mut net: Net, site: usize) -> Net {
-    net.crash(site);
     // This store cannot be repaired, so the test changes the id that the move has recorded for it.
+    edit_move_record(&mut net, site, |row| {
+        assert_eq!(row["origin"], site + 1);
+        row["origin"] = 99.into();
+    });
+    net
+}
+
+/// Restarts `site` with a changed record of its move.
+pub(super) fn edit_move_record(
+    net: &mut Net,
+    site: usize,
+    edit: impl FnOnce(&mut serde_json::Value),
+) {
+    net.crash(site);
     let records = net.at[site].memory.recovered().records;
     let (kind, name, row) = records.into_iter().find(|it| it.1 == "move/q").unwrap();
-    let mut row: serde_json::Value = serde_json::from_slice(&row).unwrap();
-    assert_eq!(row["origin"], site + 1);
-    row["origin"] = 99.into();
+    let mut row = serde_json::from_slice(&row).unwrap();
+    edit(&mut row);
     let value = Some(serde_json::to_vec(&row).unwrap().into());
     let unit = Unit {
         records: vec![RecordChange { kind, name, value }],
@@ -126,7 +138,6 @@ fn repair(mut net: Net, site: usize) -> Net {
     };
     net.at[site].memory.commit(unit).wait().unwrap();
     net.crash(site);
-    net
 }
 
 #[test]
