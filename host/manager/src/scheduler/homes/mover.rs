@@ -130,6 +130,7 @@ pub(super) fn spawn(shared: &Arc<ManagerState>, queue: &QueueName, id: u64, has_
         keys_after: None,
         doubted_parts: None,
         checks_store: true,
+        known_store: None,
         has_settled_part: false,
         has_consumers,
     };
@@ -160,6 +161,8 @@ struct Mover {
     doubted_parts: Option<u64>,
     /// Whether the destination may have been restored or repaired since its last response.
     checks_store: bool,
+    /// The id of the destination's store, as the channel knew it at the previous step.
+    known_store: Option<u32>,
     /// Whether a cancel has asked the destination about the last part that was sent.
     has_settled_part: bool,
     has_consumers: bool,
@@ -201,6 +204,7 @@ impl Mover {
         if let Some(users) = self.ask(HomeOrder::Users).await? {
             return Err(MoveDelay::Wait(users));
         }
+        self.notice_other_store(&record.other);
         if record.phase == MovePhase::Opening && self.checks_store {
             self.resend_keys(record).await?;
         }
@@ -240,13 +244,25 @@ impl Mover {
     /// Sends all keys again, because the destination may have been restored to a state without
     /// them. It refuses them if it has already opened the queue.
     async fn resend_keys(&mut self, record: &Move) -> Result<(), MoveDelay> {
-        let mut after = Some(String::new());
-        while let Some(cursor) = after {
-            let (step, last_key) = self.keys(&cursor).await?;
+        loop {
+            let after = self.keys_after.as_deref().unwrap_or_default();
+            let (step, last_key) = self.keys(after).await?;
             let answer = self.request(record, step).await?;
-            after = last_key.filter(|_| matches!(answer, HomeAnswer::Done));
+            self.keys_after = last_key.filter(|_| matches!(answer, HomeAnswer::Done));
+            if self.keys_after.is_none() {
+                return Ok(());
+            }
         }
-        Ok(())
+    }
+
+    /// Returns to the first key if a reset has accepted another store at `destination`.
+    fn notice_other_store(&mut self, destination: &ManagerName) {
+        let channel = self.shared.channels.get(destination);
+        let store = channel.and_then(|it| it.status.lock().progress.home_store());
+        if std::mem::replace(&mut self.known_store, store) != store {
+            self.keys_after.iter_mut().for_each(String::clear);
+            self.checks_store = true;
+        }
     }
 
     /// Performs the next step of a cancel.

@@ -3,6 +3,7 @@
 use oncue_core::home::{MovePhase, PART_MESSAGES};
 use oncue_core::unit_of_work::{RecordChange, Unit};
 use oncue_manager::ApiError;
+use oncue_manager::contract::channel::ResetChoice;
 use oncue_manager::contract::home::MoveOrder;
 use oncue_store::Store as _;
 
@@ -231,4 +232,29 @@ fn a_new_home_that_goes_back_to_any_state_of_the_move_stores_no_repeat_twice() {
             assert!(net.home(A).sentence.contains("--force"), "{steps}");
         }
     }
+}
+
+#[test]
+fn a_new_home_that_is_restored_between_two_pages_of_keys_gets_them_all() {
+    let mut net = super::outages::connected();
+    net.define("q", &[("max-depth", "10000")]);
+    let puts = (0..5_001).map(|n| request("q", "m", keyed(&n.to_string())));
+    net.at[A].put_all(puts.collect()).unwrap();
+    net.order(A, to(B)).unwrap();
+    let mut backup = None;
+    while net.at[B].memory.keys(&name("q"), "", 1).unwrap().is_empty() {
+        backup = Some(net.at[B].memory.copied(99));
+        net.step();
+    }
+    net.cut = Some((A, B));
+    net.start_over(B, backup.unwrap());
+    net.step();
+    net.step();
+    net.cut = None;
+    net.until(|net| net.at[A].alarm("channel-stopped").is_some());
+    let handle = net.at[A].handle.clone();
+    net.wait(handle.channels().reset(to(B).to, ResetChoice::Resend))
+        .unwrap();
+    net.finish();
+    refused(put(&mut net, B, 0), "may have lost");
 }
