@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use oncue_core::code::Code;
 use oncue_core::definition::{ProcessAttributes, QueueAttributes};
 use oncue_core::home::Move;
+use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
@@ -25,6 +26,8 @@ pub(crate) struct Moving {
     /// The state of the queue move as last committed to the store. Only the scheduler updates it.
     pub(crate) record: Move,
     pub(crate) hindrance: Option<String>,
+    /// The id of a scheduled message that this manager has transferred during the move.
+    pub(crate) sent_run: Option<MessageId>,
     /// The time at which the move last made progress.
     pub(crate) since: Timestamp,
     /// The queues whose handlers are paused until this move ends, because they send requests to the

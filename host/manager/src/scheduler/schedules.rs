@@ -18,6 +18,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::{Commit, Recovered};
 
+pub(super) use self::puts::is_run;
 use self::restored::{RestoredSchedules, delete_origin_row};
 use self::stored::{RUN_ROW_PREFIX, last_run_row, read_rows, row_name};
 use super::catalog::Catalog;

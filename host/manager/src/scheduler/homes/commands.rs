@@ -97,6 +97,7 @@ impl Manager {
                 .set_queue_alarm(queue, Alarm::HomeDisputed, None, now);
         }
         let current = new.current.clone();
+        let sent_run = new.settings.as_ref().and_then(|it| it.sent_run);
         let shipment = new.shipped_to.clone().zip(new.shipped_until);
         note_shipment(&self.shared, queue, shipment);
         self.homes.rows.insert(queue.clone(), new);
@@ -105,6 +106,7 @@ impl Manager {
         if let Some(record) = current.clone() {
             let askers = before.as_mut().map(|it| std::mem::take(&mut it.askers));
             let moving = Moving {
+                sent_run: sent_run.filter(|_| !record.phase.is_arriving()),
                 record,
                 hindrance: None,
                 since: now,

@@ -4,7 +4,7 @@
 use oncue_core::code::Code;
 use oncue_core::definition::{TriggerType, Usage};
 use oncue_core::home::{Move, MovePhase, Needs};
-use oncue_core::message::Sequence;
+use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::process_table::ComponentState;
 use oncue_core::queue_table::QueueEntry;
@@ -24,6 +24,7 @@ use crate::queues::homes::{elsewhere, moving};
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::consumed::consumed_row;
 use crate::scheduler::main_loop::Manager;
+use crate::scheduler::schedules::is_run;
 use crate::scheduler::staged::{Staged, at_once};
 use crate::scheduler::targets::Targets;
 
@@ -119,7 +120,10 @@ impl Manager {
         let (owner, mut held) = (self.shared.new_owner(), Vec::new());
         if let Some(part) = part {
             let taken = take_part(&self.shared, owner, queue, &part, &mut held);
-            taken.inspect_err(|_| self.shared.store.release(owner, &held))?;
+            let run = taken.inspect_err(|_| self.shared.store.release(owner, &held))?;
+            if let Some(settings) = &mut row.settings {
+                settings.sent_run = run.or(settings.sent_run);
+            }
             record.parts += 1;
             record.messages += part.len() as u64;
         }
@@ -230,19 +234,23 @@ fn abandon(row: &mut MoveRow) {
 /// can remove them.
 ///
 /// `part` lists the transferred messages, and the locked ones are appended to `held`. Messages that
-/// have expired or were lost in a restart are skipped.
+/// have expired or were lost in a restart are skipped. Returns the id of a scheduled message among
+/// them, if there is one.
 fn take_part(
     shared: &ManagerState,
     owner: OwnerId,
     queue: &QueueName,
     part: &[Shipped],
     held: &mut Vec<(QueueName, Sequence)>,
-) -> Result<(), ApiError> {
-    let store = &shared.store;
+) -> Result<Option<MessageId>, ApiError> {
+    let (store, mut run) = (&shared.store, None);
     for Shipped(id, put_time) in part {
         let place = (queue.clone(), id.sequence);
         match store.take_any(owner, queue, *id)? {
-            Some(message) if message.header.put_time == *put_time => held.push(place),
+            Some(message) if message.header.put_time == *put_time => {
+                run = run.or(is_run(&message).then_some(*id));
+                held.push(place);
+            }
             Some(_) => store.release(owner, &[place]),
             None if store.find(queue, *id)?.is_none() => {}
             None => {
@@ -251,7 +259,7 @@ fn take_part(
             }
         }
     }
-    Ok(())
+    Ok(run)
 }
 
 fn already_moving(queue: &QueueName, destination: &ManagerName) -> ApiError {

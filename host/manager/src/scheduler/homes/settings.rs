@@ -2,6 +2,7 @@
 //! checked only against the settings from before the move, so the change would be lost.
 
 use oncue_core::home::{AttributeValues, attribute_values, process_values};
+use oncue_core::message::MessageId;
 use oncue_core::names::ManagerName;
 use oncue_core::queue_table::QueueEntry;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,10 @@ pub(super) struct MoveSettings {
     /// Whether the transfer has begun. The destination may then have messages that it has not
     /// acknowledged.
     pub(super) has_begun: bool,
+    /// The local id of a scheduled message that the move has transferred. It waits at the
+    /// destination until the move ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) sent_run: Option<MessageId>,
 }
 
 impl MoveSettings {
@@ -49,6 +54,7 @@ impl MoveSettings {
             process: process.unwrap_or_default(),
             leaves_state: false,
             has_begun: false,
+            sent_run: None,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::task::Poll;
 
 use oncue_core::alarm::Alarm;
-use oncue_core::message::MessageId;
+use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::schedule::{IN_TIME, Missed, Overlap, Position};
 use oncue_core::time::{Millis, Timestamp};
@@ -298,11 +298,18 @@ impl Schedules {
     }
 
     /// Returns the id of the queue's most recent scheduled message, if that message is still on the
-    /// queue in any state.
+    /// queue in any state, or of one that has left in an unfinished move.
     fn latest_run(&self, shared: &ManagerState, queue: &QueueName) -> Option<MessageId> {
         let last = self.last_runs.get(queue).copied();
         last.filter(|id| matches!(shared.store.find(queue, *id), Ok(Some(_))))
+            .or_else(|| shared.homes.moves.read().get(queue)?.sent_run)
     }
+}
+
+/// Returns whether `message` was put by the schedule of the queue that it is on.
+pub(crate) fn is_run(message: &Message) -> bool {
+    // A dead letter is a run of another queue's schedule.
+    message.dead_letter.is_none() && message.header.put_by.as_deref() == Some(PUT_BY)
 }
 
 /// Scans `queue` for a scheduled message, and returns its id. The scan resumes at the cursor in
@@ -320,10 +327,7 @@ fn find_run(shared: &ManagerState, queue: &QueueName, search: &mut Search) -> Op
     for _ in 0..SEARCH_PAGES {
         let page = shared.store.browse(&browse).ok()?;
         let mut messages = page.messages.iter().map(|it| &it.message);
-        // A dead letter is a run of another queue's schedule.
-        if let Some(run) = messages
-            .find(|it| it.dead_letter.is_none() && it.header.put_by.as_deref() == Some(PUT_BY))
-        {
+        if let Some(run) = messages.find(|it| is_run(it)) {
             return Some(run.header.id);
         }
         browse.cursor = page.next;

@@ -242,3 +242,22 @@ fn a_schedule_gets_a_warning_only_away_from_the_home() {
         assert_eq!(warnings.contains("does not run"), is_warned, "{warnings}");
     }
 }
+
+#[test]
+fn a_run_that_has_left_in_a_move_still_prevents_an_overlapping_run() {
+    let mut net = Net::new();
+    net.define(
+        "q",
+        &[("schedule", "* * * * *"), ("schedule.overlap", "skip")],
+    );
+    net.at[A].advance(60_000);
+    net.until(|net| net.at[A].depth("q") == 1);
+    net.order(A, super::to(B)).unwrap();
+    net.until(|net| net.at[A].depth("q") == 0);
+    net.cut = Some((A, B));
+    net.crash(A);
+    net.run(65);
+    net.cut = None;
+    net.finish();
+    assert_eq!(net.at[B].depth("q"), 1);
+}
