@@ -322,9 +322,9 @@ alarms! {
          channel and resetting it with --resend, or wait seven days";
     /// Puts, gets or acks that are forwarded to a queue's home have kept failing for a minute.
     ForwardingFailing = "forwarding-failing",
-        "check that the channel to the queue's home has the right address, that its token may put \
-         to and get from queue {name} there, and that the queue is defined there. This alarm \
-         clears when such a request succeeds, or an hour after the last failure";
+        "check that the channel to the queue's home exists and has the right address, that its \
+         token may put to and get from queue {name} there, and that the queue is defined there. \
+         This alarm clears when such a request succeeds, or an hour after the last failure";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.

@@ -31,6 +31,8 @@ pub enum ForwardKind {
     Ack,
     /// Any other request on a lease, such as an extend.
     Lease,
+    /// Local messages that cannot be sent, because there is no channel to the home.
+    Strays,
 }
 
 /// Consecutive failures of one kind of request for one queue.
@@ -62,13 +64,20 @@ impl ForwardFailures {
             first: earlier.map_or(now, |it| it.first),
             latest: now,
             cause: format!("{cause:.MAX_CAUSE$}"),
-            is_lasting: earlier.is_some_and(|it| it.is_lasting),
+            // A missing channel does not return by itself, and the messages may soon expire.
+            is_lasting: request.1 == ForwardKind::Strays || earlier.is_some_and(|it| it.is_lasting),
         };
         all.insert(request.clone(), failures);
     }
 
     pub(crate) fn clear(&self, request: &(QueueName, ForwardKind)) {
         self.0.lock().remove(request);
+    }
+
+    /// Forgets the failures for lack of a channel to each home for which `has_channel` is true.
+    pub(crate) fn clear_connected(&self, has_channel: impl Fn(&ManagerName) -> bool) {
+        let mut all = self.0.lock();
+        all.retain(|(_, kind), it| *kind != ForwardKind::Strays || !has_channel(&it.home));
     }
 
     /// Returns the alarm's description for each queue whose requests keep failing, and forgets the
@@ -93,6 +102,7 @@ impl ForwardFailures {
                 ForwardKind::Get => "gets from",
                 ForwardKind::Ack => "acks on",
                 ForwardKind::Lease => "requests for leases on",
+                ForwardKind::Strays => "messages that were left here on",
             };
             let text = texts.entry(queue.clone()).or_default();
             let separator = if text.is_empty() { "" } else { "; also, " };

@@ -96,8 +96,8 @@ impl Stalls {
             stall.streak = self.streaks.remove(queue);
         }
         // The queue's new home reports on it from now on.
-        let has_moved = entry.attributes.home_elsewhere(&cx.shared.name).is_some();
-        stall.missed.take_if(|_| has_moved);
+        let has_moved = || entry.attributes.home_elsewhere(&cx.shared.name).is_some();
+        stall.missed.take_if(|_| has_moved());
         let has_missed = stall.missed.is_some();
         let seen = Observation {
             queue,
@@ -105,7 +105,8 @@ impl Stalls {
             failures,
             may_be_drained: (has_failed || was_failing) && may_be_drained(cx, entry, state),
             is_declared: state.declared.is_some(),
-            has_consumers: expects_removals(cx, entry, dead_letters),
+            // People get single replies and dead letters without meaning to consume the rest.
+            has_consumers: has_consumers(cx, entry) && !dead_letters.has_only_dead_letters(queue),
             may_wait: cx.consumed.may_wait(entry, state.declaration()),
             is_blocked: has_missed && (is_blocked(cx, entry) || channels.holds(entry)),
             now,
@@ -298,14 +299,6 @@ impl Stalls {
 fn has_working_consumer(cx: &Context, state: &QueueState, has_succeeded: bool) -> bool {
     cx.shared.consumers.count(&state.name) > 0
         || (has_succeeded && state.declaration().is_some_and(is_retry_queue))
-}
-
-/// Returns whether consumers, or the channel to the queue's home, should remove its messages.
-fn expects_removals(cx: &Context, entry: &QueueEntry, dead_letters: &DeadLetterAlarms) -> bool {
-    let is_remote = entry.attributes.home_elsewhere(&cx.shared.name).is_some();
-    // People get single replies and dead letters without meaning to consume the rest.
-    (is_remote && cx.shared.check_no_move(&entry.name).is_ok())
-        || (has_consumers(cx, entry) && !dead_letters.has_only_dead_letters(&entry.name))
 }
 
 fn has_consumers(cx: &Context, entry: &QueueEntry) -> bool {

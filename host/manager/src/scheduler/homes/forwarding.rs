@@ -17,7 +17,9 @@ pub(super) struct ForwardingAlarms(BTreeSet<QueueName>);
 
 impl ForwardingAlarms {
     pub(super) fn check(&mut self, cx: &mut Context, now: Timestamp) {
-        let failing = cx.shared.homes.forward_failures.describe(
+        let failures = &cx.shared.homes.forward_failures;
+        failures.clear_connected(|home| cx.shared.channels.get(home).is_some());
+        let failing = failures.describe(
             |queue| cx.shared.home_elsewhere(queue),
             |queue| cx.alarms.was_raised(queue, ALARM),
             now,

@@ -14,6 +14,7 @@ use oncue_store::{MessageState, StoreError};
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
+use crate::queues::forward_failures::ForwardKind;
 use crate::queues::pending::settlement;
 use crate::queues::redriven::mark_redriven;
 use crate::scheduler::context::Context;
@@ -22,14 +23,23 @@ use crate::tasks::request_marks::is_marked;
 /// Forwards a batch of messages that are still stored locally although another manager now owns
 /// `queue`. Called periodically.
 ///
-/// Does nothing if the transmission queue to that manager is full.
+/// Does nothing if the transmission queue to that manager is full, and raises an alarm if there
+/// is no channel.
 pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
     let shared = &cx.shared;
     let home = shared
         .home_elsewhere(queue)
         .filter(|_| shared.check_no_move(queue).is_ok());
-    let Some(Ok(route)) = home.map(|home| shared.route(&queue.at(&home))) else {
+    let Some(home) = home else {
         return;
+    };
+    let Ok(route) = shared.route(&queue.at(&home)) else {
+        let (strays, cause) = (
+            (queue.clone(), ForwardKind::Strays),
+            shared.no_channel(&home),
+        );
+        let failures = &shared.homes.forward_failures;
+        return failures.record(&strays, &home, &cause, shared.now());
     };
     if cx.catalog.host.store_stopped || route.queue.depth() >= route.attributes.max_depth {
         return;

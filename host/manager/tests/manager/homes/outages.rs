@@ -347,6 +347,6 @@ fn messages_that_cannot_be_forwarded_to_their_home_raise_an_alarm() {
     let define = |net: &mut Net| {
         crate::channels::define(&mut net.at[A], "b", &[("url", "https://peer.example")]).unwrap();
     };
-    check_outage(&mut net, ("no-progress", "q"), |_| {}, define);
+    check_outage(&mut net, ("forwarding-failing", "q"), |_| {}, define);
     assert_eq!(net.at[B].bodies("q"), bodies);
 }
