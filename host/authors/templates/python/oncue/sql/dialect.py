@@ -52,6 +52,8 @@ MARKED_CAST = re.compile(
 FRACTION = "/*fraction*/"
 # SQLAlchemy renders `a // b` as `a / b` if it expects integers. This matches the innermost of them.
 DIVISION = re.compile(r"/\*divide\*/((?:(?!/\*divide\*/).)*?)/\*divided\*/", re.DOTALL)
+# Raises the scale of a quotient, which PostgreSQL could otherwise round up to a whole number.
+PRECISE_ONE = "1." + "0" * 40
 FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv)
 ORDER_OPERATORS = (
     *(operators.lt, operators.le, operators.gt, operators.ge),
@@ -85,9 +87,8 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     if isinstance(value, Decimal):
         # A quotient such as 100 / 3 is rounded to the precision of the context, and a subtraction
         # can leave nothing but that error.
-        if mark in (DECORATED, FACTOR) and value.is_finite():
-            least = TINY if mark == DECORATED or value.to_integral_value() else 0
-            return abs(value - value.to_integral_value()) > max(abs(value).scaleb(-24), least)
+        if mark == DECORATED and value.is_finite():
+            return abs(value - value.to_integral_value()) > max(abs(value).scaleb(-24), TINY)
         return value != value.to_integral_value()
     if not isinstance(value, float):
         return False
@@ -96,8 +97,6 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     if mark == DECORATED:
         # The error of a difference is larger, but a small value such as 1e-9 must not become 0.
         tolerance = min(max(4 * math.ulp(value), 1e-6), 0.1) if abs(value) > 0.5 else 5e-10
-    elif mark == FACTOR:
-        tolerance = min(abs(value) * 1e-11, max(4 * math.ulp(value), 1e-6), 0.1)
     return not math.isfinite(value) or abs(value - round(value)) > tolerance
 
 
@@ -148,9 +147,12 @@ class _Connection(sql.Connection):
 
         def divide(found: re.Match[str]) -> str:
             # The quotient must appear once, because it may call a function with side effects.
-            if has_derived_fraction or FRACTION in found[1]:
-                return f"FLOOR(({found[1].replace(FRACTION, '')})::NUMERIC)::BIGINT"
-            return found[1]
+            quotient = found[1]
+            if FRACTION in quotient:
+                quotient = f"{PRECISE_ONE} * {quotient.replace(FRACTION, '')}"
+            elif not has_derived_fraction:
+                return quotient
+            return f"FLOOR(({quotient})::NUMERIC)::BIGINT"
 
         statement = MARKED_CAST.sub(resolve, statement)
         divisions = 1
