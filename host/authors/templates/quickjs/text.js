@@ -145,12 +145,14 @@ export class TextDecoder {
   #held = "";
   #hasBegun = false;
 
-  constructor(label = "utf-8", { fatal = false, ignoreBOM = false } = {}) {
+  constructor(label = "utf-8", options = {}) {
+    const { fatal = false, ignoreBOM = false } = options ?? {};
     this.encoding = label === "utf-8" ? label : encodingOf(label);
     Object.assign(this, { fatal, ignoreBOM });
   }
 
-  decode(source = new Uint8Array(), { stream = false } = {}) {
+  decode(source = new Uint8Array(), options = {}) {
+    const { stream = false } = options ?? {};
     const codec = CODECS[this.encoding];
     let binary = this.#held + binaryOf(bytesOf(source));
     this.#held = stream ? binary.slice(binary.length - codec.incomplete(binary)) : "";
@@ -158,7 +160,10 @@ export class TextDecoder {
     const dropsMark = !this.ignoreBOM && !this.#hasBegun;
     this.#hasBegun = stream && (this.#hasBegun || binary !== "");
     const text = codec.decode(binary, this.fatal);
-    if (text === undefined) throw new TypeError(`the bytes are not ${this.encoding.toUpperCase()}`);
+    if (text === undefined) {
+      this.#held = "";
+      throw new TypeError(`the bytes are not ${this.encoding.toUpperCase()}`);
+    }
     return dropsMark && text.startsWith("\ufeff") ? text.slice(1) : text;
   }
 }
