@@ -1,7 +1,7 @@
 //! Deserializes rows with serde. A value that does not fit its Rust type is an error.
 
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
-use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
+use serde::de::{DeserializeOwned, Deserializer, Error as _, Expected, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
 
 use crate::wit::oncue::sql::postgres::{Column, Scalar, Value};
@@ -84,14 +84,48 @@ impl<'de> Deserializer<'de> for Row<'_> {
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        name: &'static str,
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
         if self.is_document() && !fields.iter().any(|it| *it == self.columns[0].name) {
-            return self.only_field()?.deserialize_any(visitor);
+            return self.only_field()?.deserialize_struct(name, fields, visitor);
         }
         self.by_name(visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if !self.is_document() {
+            return self.deserialize_any(visitor);
+        }
+        // A struct with `flatten` is read as a map, and does not reveal the names of its fields.
+        if format!("{}", &visitor as &dyn Expected).starts_with("struct ") {
+            return Err(Error::custom(
+                "a struct with #[serde(flatten)] could stand for the row or for its only JSON \
+                 column; read the document as a tuple (T,), or select a second column",
+            ));
+        }
+        self.only_field()?.deserialize_map(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        // The inner type decides whether it stands for the row or for the document.
+        if self.is_document() && !matches!(self.values[..], [Value::Single(Scalar::Null)]) {
+            return visitor.visit_some(self);
+        }
+        self.only_field()?.deserialize_option(visitor)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        // serde_json recognises its `RawValue` by such a name.
+        if self.is_document() && !name.starts_with('$') {
+            return visitor.visit_newtype_struct(self);
+        }
+        self.only_field()?.deserialize_newtype_struct(name, visitor)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
@@ -112,12 +146,11 @@ impl<'de> Deserializer<'de> for Row<'_> {
         deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128()
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
         deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
-        deserialize_option() deserialize_seq() deserialize_unit()
-        deserialize_newtype_struct(name: &'static str)
+        deserialize_seq() deserialize_unit()
         deserialize_enum(name: &'static str, variants: &'static [&'static str])
     }
 
-    forward_to_deserialize_any! { map unit_struct identifier ignored_any }
+    forward_to_deserialize_any! { unit_struct identifier ignored_any }
 }
 
 /// One value of a row.
@@ -131,8 +164,29 @@ impl IntoDeserializer<'_, Error> for Field {
     }
 }
 
-fn parse_json(text: &str) -> Result<serde_json::Value, Error> {
-    serde_json::from_str(text).map_err(Error::custom)
+/// Returns from a method of `Field` with serde_json's result, if the field is JSON. The text is not
+/// parsed into a `serde_json::Value` first, which would round numbers and sort keys.
+macro_rules! return_if_json {
+    ($field:ident.$method:ident($($argument:ident),*)) => {
+        if let Value::Single(Scalar::Json(text)) = &$field.0 {
+            let mut json = serde_json::Deserializer::from_reader(text.as_bytes());
+            return (&mut json).$method($($argument),*).map_err(Error::custom);
+        }
+    };
+}
+
+/// Implements the `Deserializer` methods for which only JSON needs to know the expected type.
+macro_rules! forward_to_json_or_any {
+    ($($method:ident($($argument:ident: $kind:ty),*))*) => {$(
+        fn $method<V: Visitor<'de>>(
+            self,
+            $($argument: $kind,)*
+            visitor: V,
+        ) -> Result<V::Value, Error> {
+            return_if_json!(self.$method($($argument,)* visitor));
+            self.deserialize_any(visitor)
+        }
+    )*};
 }
 
 /// Implements the `Deserializer` methods for numbers so that they also accept PostgreSQL's
@@ -140,6 +194,7 @@ fn parse_json(text: &str) -> Result<serde_json::Value, Error> {
 macro_rules! numbers {
     ($($method:ident $visit:ident $kind:ty,)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            return_if_json!(self.$method(visitor));
             let Value::Single(Scalar::Numeric(text)) = &self.0 else {
                 return self.deserialize_any(visitor);
             };
@@ -153,6 +208,7 @@ impl<'de> Deserializer<'de> for Field {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        return_if_json!(self.deserialize_any(visitor));
         let scalar = match self.0 {
             Value::Single(scalar) => scalar,
             Value::Array(items) => {
@@ -168,11 +224,8 @@ impl<'de> Deserializer<'de> for Field {
             Scalar::Bytes(bytes) => {
                 SeqDeserializer::new(bytes.into_iter()).deserialize_any(visitor)
             }
-            Scalar::Json(text) => {
-                let value = parse_json(&text)?.deserialize_any(visitor);
-                value.map_err(Error::custom)
-            }
-            Scalar::Numeric(text)
+            Scalar::Json(text)
+            | Scalar::Numeric(text)
             | Scalar::Text(text)
             | Scalar::Date(text)
             | Scalar::Time(text)
@@ -191,9 +244,10 @@ impl<'de> Deserializer<'de> for Field {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        name: &'static str,
         visitor: V,
     ) -> Result<V::Value, Error> {
+        return_if_json!(self.deserialize_newtype_struct(name, visitor));
         visitor.visit_newtype_struct(self)
     }
 
@@ -203,12 +257,9 @@ impl<'de> Deserializer<'de> for Field {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        return_if_json!(self.deserialize_enum(name, variants, visitor));
         match self.0 {
             Value::Single(Scalar::Text(text)) => visitor.visit_enum(text.into_deserializer()),
-            Value::Single(Scalar::Json(text)) => {
-                let value = parse_json(&text)?.deserialize_enum(name, variants, visitor);
-                value.map_err(Error::custom)
-            }
             _ => self.deserialize_any(visitor),
         }
     }
@@ -226,8 +277,12 @@ impl<'de> Deserializer<'de> for Field {
         deserialize_f32 visit_f32 f32, deserialize_f64 visit_f64 f64,
     }
 
-    forward_to_deserialize_any! {
-        bool char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map struct
-        identifier
+    forward_to_json_or_any! {
+        deserialize_bytes() deserialize_byte_buf() deserialize_map() deserialize_seq()
+        deserialize_tuple(length: usize)
+        deserialize_tuple_struct(name: &'static str, length: usize)
+        deserialize_struct(name: &'static str, fields: &'static [&'static str])
     }
+
+    forward_to_deserialize_any! { bool char str string unit unit_struct identifier }
 }
