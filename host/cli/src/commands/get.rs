@@ -248,6 +248,10 @@ impl FailedAcks {
             true => "may not have been",
             false => "could not be",
         };
+        // A script must not mistake an expired lease for an empty queue.
+        if failure.exit == Exit::NotFound {
+            failure.exit = Exit::Failed;
+        }
         let cause = &failure.message;
         failure.message = match self.count {
             1 => format!("message \"{id}\" was printed but {outcome} acknowledged: {cause}"),
@@ -262,7 +266,7 @@ impl FailedAcks {
 
 #[cfg(test)]
 mod tests {
-    use super::{Code, FailedAcks, Failure};
+    use super::{Code, Exit, FailedAcks, Failure};
 
     fn report(codes: &[Code]) -> Option<String> {
         let mut acks = FailedAcks::default();
@@ -270,6 +274,13 @@ mod tests {
             acks.add(&format!("m{index}"), Failure::coded(*code, "cause"));
         }
         acks.into_result().err().map(|it| it.message)
+    }
+
+    #[test]
+    fn an_expired_lease_does_not_exit_as_an_empty_queue_does() {
+        let mut acks = FailedAcks::default();
+        acks.add("m", Failure::coded(Code::UnknownLease, "cause"));
+        assert_eq!(acks.into_result().map_err(|it| it.exit), Err(Exit::Failed));
     }
 
     #[test]
