@@ -246,10 +246,12 @@ fn a_schedule_gets_a_warning_only_away_from_the_home() {
 #[test]
 fn a_run_that_has_left_in_a_move_still_prevents_an_overlapping_run() {
     let mut net = Net::new();
-    net.define(
-        "q",
-        &[("schedule", "* * * * *"), ("schedule.overlap", "skip")],
-    );
+    for rig in &mut net.at {
+        let table = serde_json::json!({"schedule": {"cron": "* * * * *", "overlap": "skip"}});
+        let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+        rig.ask(handle.queues().alter(crate::values::name("q"), patch))
+            .unwrap();
+    }
     net.at[A].advance(60_000);
     net.until(|net| net.at[A].depth("q") == 1);
     net.order(A, super::to(B)).unwrap();
