@@ -248,8 +248,7 @@ fn a_new_home_that_is_restored_between_two_pages_of_keys_gets_them_all() {
     }
     net.cut = Some((A, B));
     net.start_over(B, backup.unwrap());
-    net.step();
-    net.step();
+    net.until(|net| net.home(A).sentence.contains("line cut"));
     net.cut = None;
     net.until(|net| net.at[A].alarm("channel-stopped").is_some());
     let handle = net.at[A].handle.clone();
