@@ -18,6 +18,8 @@ pub const GROUP: &str = "oncue-transmit-group";
 const DELAY: &str = "oncue-transmit-delay";
 const KEY: &str = "oncue-transmit-key";
 const STRAY: &str = "oncue-transmit-stray";
+/// The value of [`STRAY`] for a message that no move has brought here.
+const NEW: &str = "new";
 const RECORD: &str = "oncue-transmit-record";
 const TTL: &str = "oncue-transmit-ttl";
 
@@ -36,6 +38,8 @@ pub struct Envelope {
     /// Whether the message was left behind on the sender, and is now being forwarded to the queue
     /// manager that stores its queue.
     pub is_stray: bool,
+    /// Whether such a message is known not to have reached the sender in a move of its queue.
+    pub is_new: bool,
 }
 
 /// Addresses an outgoing message to the queue `to` on another queue manager, by adding routing
@@ -81,11 +85,10 @@ pub fn enclose_key(put: &mut Put) {
 }
 
 /// Marks an outgoing message as one that was left behind here, although another queue manager
-/// stores its queue. See [`Envelope::is_stray`].
-pub fn mark_stray(put: &mut Put) {
-    put.header
-        .properties
-        .push((STRAY.to_owned(), String::new()));
+/// stores its queue. See [`Envelope::is_stray`] and [`Envelope::is_new`].
+pub fn mark_stray(put: &mut Put, is_new: bool) {
+    let value = if is_new { NEW } else { "" };
+    (put.header.properties).push((STRAY.to_owned(), value.to_owned()));
 }
 
 /// Attaches `record`, the encoded reason for a dead letter's failure, to a message that is being
@@ -170,12 +173,13 @@ pub fn open(header: &mut Header) -> Option<Envelope> {
         ttl: None,
         key: None,
         is_stray: false,
+        is_new: false,
     };
     for (name, value) in parts {
         match name.as_str() {
             KEY => envelope.key = Some(value),
             TTL => envelope.ttl = value.parse().ok(),
-            STRAY => envelope.is_stray = true,
+            STRAY => (envelope.is_stray, envelope.is_new) = (true, value == NEW),
             GROUP => header.group = Some(value),
             DELAY => envelope.due = value.parse().ok().map(|delay| header.put_time.after(delay)),
             _ => {}

@@ -339,12 +339,10 @@ impl<'a> Arrivals<'a> {
     }
 
     /// Returns whether `carried` is a message that a move of `queue` has taken from here to the
-    /// sender. A message that was put or backed out after that move cannot be one.
+    /// sender.
     fn is_returning(&self, queue: &QueueName, carried: &Carried) -> bool {
-        let age = carried.dead_letter.as_ref().map_or(carried.age, |it| it.1);
-        carried.is_stray
-            && (self.shared.homes.shipped_to.read().get(queue))
-                .is_some_and(|(to, until)| to == self.from && age >= self.arrival.since(*until))
+        let shipped_to = &self.shared.homes.shipped_to;
+        carried.is_stray && !carried.is_new && shipped_to.read().get(queue) == Some(self.from)
     }
 
     /// Accepts a message that returns from a move. No limit applies, because it was here before.

@@ -174,6 +174,9 @@ pub struct Carried {
     /// now being forwarded there. See [`Envelope::is_stray`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_stray: bool,
+    /// Whether a stray message is known not to have come with a move. See [`Envelope::is_new`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
     /// The original sender of a stray message. It is trusted only by a manager that has moved the
     /// queue to the sending manager.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -266,7 +269,10 @@ impl Carried {
             body,
             key: envelope.key.clone(),
             is_stray: envelope.is_stray,
-            put_by: header.put_by.filter(|_| envelope.is_stray),
+            is_new: envelope.is_new,
+            put_by: header
+                .put_by
+                .filter(|_| envelope.is_stray && !envelope.is_new),
             dead_letter: None,
             amqp: header.amqp,
             ttl: envelope.ttl,

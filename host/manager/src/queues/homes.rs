@@ -44,8 +44,8 @@ pub(crate) struct Homes {
     pub(crate) used: AtomicBool,
     pub(crate) moves: RwLock<BTreeMap<QueueName, Moving>>,
     /// The destination of each queue's most recent outgoing move, whether or not the move
-    /// completed, and the time of that move's last step.
-    pub(crate) shipped_to: RwLock<BTreeMap<QueueName, (ManagerName, Timestamp)>>,
+    /// completed.
+    pub(crate) shipped_to: RwLock<BTreeMap<QueueName, ManagerName>>,
     /// The queues whose deliveries are suspended after a restore. Each may have moved to another
     /// queue manager since the backup was taken.
     pub(crate) unconfirmed: RwLock<BTreeSet<QueueName>>,

@@ -415,7 +415,7 @@ impl Manager {
         } else if entry.attributes.home_elsewhere(&self.shared.name).is_some() {
             // A command may be writing the first part of a move, which is not a stray.
             if self.commands.is_idle() {
-                relay_strays(&mut self.cx, &queue_state.name);
+                relay_strays(&mut self.cx, &self.homes, &queue_state.name);
             }
         } else if entry.counts.parked > 0 && self.shared.check_no_move(&entry.name).is_ok() {
             retry_parked(&mut self.cx, &mut self.notes, &queue_state.name, now);

@@ -210,6 +210,9 @@ impl Manager {
                 return at_once(HomeAnswer::Refused(out_of_step(queue, &mine, &theirs)));
             }
             MoveStep::Part(shipped, unit) => {
+                if !shipped.is_empty() {
+                    row.received_until = Some(self.shared.now());
+                }
                 mine.parts += 1;
                 mine.messages += shipped.len() as u64;
                 (work, answer) = (unit, HomeAnswer::Taken(shipped.clone()));
@@ -224,6 +227,7 @@ impl Manager {
             MoveStep::Open => {
                 row = MoveRow {
                     turn: row.turn + 1,
+                    received_until: row.received_until,
                     ..MoveRow::default()
                 };
                 home = ManagerName::new(&self.shared.name).ok();

@@ -69,13 +69,10 @@ impl Manager {
     pub(super) fn stage_move(
         &mut self,
         queue: &QueueName,
-        mut new: MoveRow,
+        new: MoveRow,
         home: Option<ManagerName>,
         now: Timestamp,
     ) -> Staged<()> {
-        if (self.shared.homes.move_of(queue)).is_some_and(|it| !it.phase.is_arriving()) {
-            new.shipped_until = Some(now);
-        }
         let entry = self.cx.catalog.queues.get(queue);
         let altered = entry.zip(home).map(|(entry, home)| {
             let mut definition = entry.definition.clone();
@@ -98,8 +95,7 @@ impl Manager {
         }
         let current = new.current.clone();
         let sent_run = new.settings.as_ref().and_then(|it| it.sent_run);
-        let shipment = new.shipped_to.clone().zip(new.shipped_until);
-        note_shipment(&self.shared, queue, shipment);
+        note_shipment(&self.shared, queue, new.shipped_to.clone());
         self.homes.rows.insert(queue.clone(), new);
         let mut moves = self.shared.homes.moves.write();
         let mut before = moves.remove(queue);

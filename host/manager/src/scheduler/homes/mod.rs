@@ -56,9 +56,9 @@ struct MoveRow {
     origin: Option<u32>,
     /// The destination of the last move, if this manager was the sender.
     shipped_to: Option<ManagerName>,
-    /// The time of that move's last step. No later message can have left with the move.
+    /// The time at which a move last brought messages here. No younger message came with a move.
     #[serde(skip_serializing_if = "Option::is_none")]
-    shipped_until: Option<Timestamp>,
+    received_until: Option<Timestamp>,
     /// A snapshot of the queue's pauses and limits, taken when it last began moving to another
     /// manager. Used to detect changes that an operator makes during the move.
     safeguards: Safeguards,
@@ -100,6 +100,11 @@ pub(crate) struct HomeTable {
 impl HomeTable {
     fn row(&self, queue: &QueueName) -> MoveRow {
         self.rows.get(queue).cloned().unwrap_or_default()
+    }
+
+    /// Returns the time at which a move last brought messages of `queue` here.
+    fn received_until(&self, queue: &QueueName) -> Option<Timestamp> {
+        self.rows.get(queue)?.received_until
     }
 
     /// Returns the record of an outgoing move with its transfer marked as begun, or `None` if the
@@ -176,7 +181,7 @@ impl HomeTable {
     }
 }
 
-fn note_shipment(shared: &ManagerState, queue: &QueueName, to: Option<(ManagerName, Timestamp)>) {
+fn note_shipment(shared: &ManagerState, queue: &QueueName, to: Option<ManagerName>) {
     let mut shipped_to = shared.homes.shipped_to.write();
     match to {
         Some(to) => shipped_to.insert(queue.clone(), to),

@@ -377,6 +377,7 @@ impl Mover {
             due,
             key: None,
             is_stray: false,
+            is_new: false,
         };
         Ok(Moved {
             put_by: message.header.put_by.take(),

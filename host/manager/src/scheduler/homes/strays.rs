@@ -8,9 +8,11 @@ use oncue_core::channel::envelope;
 use oncue_core::home::PART_MESSAGES;
 use oncue_core::message::{DeadLetterReason, Message, Sequence};
 use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
 use oncue_store::{MessageState, StoreError};
 
+use super::HomeTable;
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
@@ -25,7 +27,7 @@ use crate::tasks::request_marks::is_marked;
 ///
 /// Does nothing if the transmission queue to that manager is full, and raises an alarm if there
 /// is no channel.
-pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
+pub(crate) fn relay_strays(cx: &mut Context, homes: &HomeTable, queue: &QueueName) {
     let shared = &cx.shared;
     let home = shared
         .home_elsewhere(queue)
@@ -72,9 +74,10 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
             if shared.must_report_expiry(queue, &found.message.header) {
                 mark_redriven(&mut put.header);
             }
+            let is_new = Some(arrival_of(&found.message)) > homes.received_until(queue);
             put.dead_letter = found.message.dead_letter;
             route.address(&mut put);
-            envelope::mark_stray(&mut put);
+            envelope::mark_stray(&mut put, is_new);
             held.push((queue.clone(), id.sequence));
             puts.push(put);
         }
@@ -92,6 +95,11 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
         unit.settles.extend(kept);
         cx.commits.submit(unit, Some((owner, held)));
     }
+}
+
+/// Returns the time at which `message` was put or backed out to its queue, at any manager.
+fn arrival_of(message: &Message) -> Timestamp {
+    (message.dead_letter.as_ref()).map_or(message.header.put_time, |it| it.time)
 }
 
 /// Returns whether `message` is a dead letter whose redrive is safe only under its current id. That

@@ -105,7 +105,11 @@ fn only_a_manager_that_has_moved_the_queue_trusts_the_sender_of_a_forwarded_mess
     net.at[A].ask(put).unwrap();
     net.order(A, to(B)).unwrap();
     net.until(|net| net.at[A].depth("q") == 0);
-    assert_eq!(cancel_and_count(&mut net), 1);
+    net.order(A, cancel(A)).unwrap();
+    net.until(|net| net.phase(A).is_none());
+    // The message spends longer in transit than it has existed.
+    net.at[A].advance(60_000);
+    net.until(|net| net.at[A].depth("q") == 1);
     assert_eq!(put_by(&net, A).unwrap(), "app");
     for site in [B, A] {
         net.order(
