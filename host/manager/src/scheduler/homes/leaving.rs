@@ -155,8 +155,9 @@ fn check_cancel(
     }
     let text = format!(
         "cancelling the move of queue \"{queue}\" could reorder its messages, even within a group. \
-         Messages that have reached \"{destination}\" would return behind later ones. To keep the \
-         order, let the move finish and then move the queue back. To cancel anyway, repeat the \
+         Messages that have reached \"{destination}\" would return behind later ones. Until they \
+         have, a schedule with overlap=skip cannot see them, and may put a second run. To avoid \
+         both, let the move finish and then move the queue back. To cancel anyway, repeat the \
          command with --allow-reorder",
         queue = entry.name,
         destination = record.other
