@@ -33,7 +33,20 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
     let Some(answer) = wait_for(context, args)? else {
         return Err(nothing(args));
     };
-    let mut json = answer.json()?;
+    consume(context, args, answer.json()?).map_err(not_as_empty)
+}
+
+/// Changes the exit code of an error such as an expired lease, which a script would otherwise
+/// mistake for an empty queue.
+fn not_as_empty(mut failure: Failure) -> Failure {
+    if failure.exit == Exit::NotFound {
+        failure.exit = Exit::Failed;
+    }
+    failure
+}
+
+/// Prints and acknowledges the messages in the response `json`.
+fn consume(context: &Context, args: &GetArgs, mut json: Value) -> Result<(), Failure> {
     if context.screen.is_json() && !args.keep {
         // Fetch omitted bodies now, because after the ack the output is the only copy.
         let messages = match &mut json {
@@ -248,10 +261,6 @@ impl FailedAcks {
             true => "may not have been",
             false => "could not be",
         };
-        // A script must not mistake an expired lease for an empty queue.
-        if failure.exit == Exit::NotFound {
-            failure.exit = Exit::Failed;
-        }
         let cause = &failure.message;
         failure.message = match self.count {
             1 => format!("message \"{id}\" was printed but {outcome} acknowledged: {cause}"),
@@ -278,9 +287,9 @@ mod tests {
 
     #[test]
     fn an_expired_lease_does_not_exit_as_an_empty_queue_does() {
-        let mut acks = FailedAcks::default();
-        acks.add("m", Failure::coded(Code::UnknownLease, "cause"));
-        assert_eq!(acks.into_result().map_err(|it| it.exit), Err(Exit::Failed));
+        let failure = Failure::coded(Code::UnknownLease, "cause");
+        assert_eq!(failure.exit, Exit::NotFound);
+        assert_eq!(super::not_as_empty(failure).exit, Exit::Failed);
     }
 
     #[test]
