@@ -110,7 +110,7 @@ impl<'de> Deserializer<'de> for Row<'_> {
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         // The inner type decides whether it stands for the row or for the document.
-        if self.is_document() && !matches!(self.values[..], [Value::Single(Scalar::Null)]) {
+        if self.is_document() && !self.values.iter().any(is_null) {
             return visitor.visit_some(self);
         }
         self.only_field()?.deserialize_option(visitor)
@@ -153,6 +153,14 @@ impl<'de> Deserializer<'de> for Row<'_> {
     forward_to_deserialize_any! { unit_struct identifier ignored_any }
 }
 
+/// Returns whether `value` is SQL's `NULL` or JSON's `null`.
+fn is_null(value: &Value) -> bool {
+    match value {
+        Value::Single(Scalar::Json(text)) => text.trim() == "null",
+        other => matches!(other, Value::Single(Scalar::Null)),
+    }
+}
+
 /// One value of a row.
 struct Field(Value);
 
@@ -170,7 +178,9 @@ macro_rules! return_if_json {
     ($field:ident.$method:ident($($argument:ident),*)) => {
         if let Value::Single(Scalar::Json(text)) = &$field.0 {
             let mut json = serde_json::Deserializer::from_reader(text.as_bytes());
-            return (&mut json).$method($($argument),*).map_err(Error::custom);
+            let value = (&mut json).$method($($argument),*).map_err(Error::custom)?;
+            // Reading a 128-bit integer stops before a fraction or an exponent.
+            return json.end().map(|()| value).map_err(Error::custom);
         }
     };
 }
@@ -236,10 +246,10 @@ impl<'de> Deserializer<'de> for Field {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self.0 {
-            Value::Single(Scalar::Null) => visitor.visit_none(),
-            _ => visitor.visit_some(self),
+        if is_null(&self.0) {
+            return visitor.visit_none();
         }
+        visitor.visit_some(self)
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
