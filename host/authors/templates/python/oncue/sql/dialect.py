@@ -147,12 +147,10 @@ class _Connection(sql.Connection):
 
         def divide(found: re.Match[str]) -> str:
             # The quotient must appear once, because it may call a function with side effects.
-            quotient = found[1]
-            if FRACTION in quotient:
-                quotient = f"{PRECISE_ONE} * {quotient.replace(FRACTION, '')}"
-            elif not has_derived_fraction:
-                return quotient
-            return f"FLOOR(({quotient})::NUMERIC)::BIGINT"
+            if has_derived_fraction or FRACTION in found[1]:
+                quotient = found[1].replace(FRACTION, "")
+                return f"FLOOR(({PRECISE_ONE} * {quotient})::NUMERIC)::BIGINT"
+            return found[1]
 
         statement = MARKED_CAST.sub(resolve, statement)
         divisions = 1
