@@ -68,6 +68,7 @@ impl<'de> Deserializer<'de> for Row<'_> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         if self.is_document() {
+            check_unambiguous(&visitor)?;
             return self.only_field()?.deserialize_any(visitor);
         }
         // A map would silently keep only one of two columns that have the same name.
@@ -98,13 +99,7 @@ impl<'de> Deserializer<'de> for Row<'_> {
         if !self.is_document() {
             return self.deserialize_any(visitor);
         }
-        // A struct with `flatten` is read as a map, and does not reveal the names of its fields.
-        if format!("{}", &visitor as &dyn Expected).starts_with("struct ") {
-            return Err(Error::custom(
-                "a struct with #[serde(flatten)] could stand for the row or for its only JSON \
-                 column; read the document as a tuple (T,), or select a second column",
-            ));
-        }
+        check_unambiguous(&visitor)?;
         self.only_field()?.deserialize_map(visitor)
     }
 
@@ -151,6 +146,19 @@ impl<'de> Deserializer<'de> for Row<'_> {
     }
 
     forward_to_deserialize_any! { unit_struct identifier ignored_any }
+}
+
+/// Fails if `visitor` belongs to a struct with `flatten` or to an untagged enum. Neither reveals the
+/// names of its fields, so it could stand for the row or for the row's only JSON column.
+fn check_unambiguous(visitor: &dyn Expected) -> Result<(), Error> {
+    let expected = visitor.to_string();
+    if expected.starts_with("struct ") || expected == "any value" {
+        return Err(Error::custom(
+            "a type with #[serde(flatten)] or #[serde(untagged)] could stand for the row or for its \
+             only JSON column; read the document as a tuple (T,), or select a second column",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns whether `value` is SQL's `NULL` or JSON's `null`.
