@@ -198,9 +198,11 @@ class _Compiler(base.PGCompiler):
         return text
 
     def visit_floordiv_binary(self, binary: Any, operator: Any, **options: Any) -> str:
+        operands = (binary.left, binary.right)
+        if all(it.type._type_affinity is types.Integer for it in operands):
+            dividend, divisor = (self.process(it, **options) for it in operands)
+            return f"/*divide*/({dividend}) / {divisor}/*divided*/"
         text: str = super().visit_floordiv_binary(binary, operator, **options)
-        if all(it.type._type_affinity is types.Integer for it in (binary.left, binary.right)):
-            return f"/*divide*/{text}/*divided*/"
         return text
 
     def visit_bindparam(self, bindparam: Any, *arguments: Any, **options: Any) -> str:
