@@ -155,9 +155,17 @@ fn other_pause(view: &Value, is_paused: &dyn Fn(&[&str]) -> bool) -> Option<Stri
 /// Returns a note telling the user to repeat a pause, resume or trigger change on the queue manager
 /// that stores the queue. `answer` is the host's description of the queue.
 ///
-/// Returns an empty string if the queue is stored locally.
+/// Returns an empty string if the queue is stored locally and no move affects it.
 fn only_here(answer: &Value) -> Result<String, Failure> {
     let queue: QueueView = decode(answer)?;
+    if queue.reason.as_deref() == Some("queue-moving") {
+        return Ok(format!(
+            "; a queue move is under way, and this change affects only the local queue manager. If \
+             \"oncue queue home {name}\" shows that this queue is moving, repeat the command at its \
+             destination, where it may already run",
+            name = queue.name
+        ));
+    }
     if queue.reason.as_deref() != Some("home-elsewhere") {
         return Ok(String::new());
     }

@@ -61,7 +61,8 @@ impl HomeTable {
     ///
     /// # Errors
     /// Fails if continuing would be unsafe, for example because an operator paused the queue after
-    /// the move began. The move then stops blocking puts to the queue.
+    /// the move began. The move then stops blocking puts to the queue, unless it is in its last
+    /// step.
     pub(super) fn wait_before_step(
         &mut self,
         cx: &Context,
@@ -73,8 +74,7 @@ impl HomeTable {
             return Ok(Some(users));
         }
         let row = self.row(queue);
-        let record = row.current.filter(|it| it.phase != MovePhase::Opening);
-        let (Some(record), Some(entry)) = (record, cx.catalog.queues.get(queue)) else {
+        let (Some(record), Some(entry)) = (row.current, cx.catalog.queues.get(queue)) else {
             return Ok(None);
         };
         // The mover may have read its record before the cancel, and must not send another batch.
@@ -94,6 +94,9 @@ impl HomeTable {
         }
         if let Some(settings) = &row.settings {
             settings.check(&cx.catalog, targets, entry, &record.other)?;
+        }
+        if record.phase == MovePhase::Opening {
+            return Ok(None);
         }
         check_no_blocked_group(&cx.shared, queue)?;
         check_no_restored_message(&cx.catalog, entry)?;

@@ -455,3 +455,19 @@ fn a_declared_queue_moves_only_onto_a_fifo_queue() {
         assert_eq!(net.order(A, to(B)).err().map(|it| it.code), expected);
     }
 }
+
+#[test]
+fn a_pause_halts_a_move_in_its_last_step() {
+    let mut net = served();
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.phase(A) == Some(oncue_core::home::MovePhase::Opening));
+    net.cut = Some((A, B));
+    pause(&mut net.at[A], true);
+    net.run(3);
+    net.cut = None;
+    net.run(10);
+    assert!(!net.home(B).is_here);
+    pause(&mut net.at[A], false);
+    net.finish();
+    assert!(net.home(B).is_here);
+}
