@@ -224,6 +224,11 @@ impl Manager {
                 work = with_doubtful_keys(unit, |used| !used.is_durable);
             }
             MoveStep::Keys(unit) => work = unit,
+            // The store may have gone back to a state without the keys, unnoticed by the source.
+            MoveStep::Open if self.homes.may_lack_keys.remove(queue) => {
+                let why = "the destination has restarted, and needs the idempotency keys again";
+                return at_once(HomeAnswer::Waits(why.to_owned()));
+            }
             MoveStep::Open => {
                 row = MoveRow {
                     turn: row.turn + 1,

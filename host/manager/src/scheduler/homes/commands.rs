@@ -136,6 +136,7 @@ impl Manager {
             Some(_) => {}
             None => {
                 self.homes.interrupted.remove(queue);
+                self.homes.may_lack_keys.remove(queue);
                 self.cx.announce("queue", queue.as_str(), now);
             }
         }
@@ -144,8 +145,11 @@ impl Manager {
     pub(crate) fn recover_moves(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
         for (queue, name, bytes) in host_rows::<QueueName>(recovered, ROW_PREFIX) {
             let stored: MoveRow = read(RecordKind::Host, name, bytes)?;
-            if stored.current.as_ref().is_some_and(|it| it.messages > 0) {
-                self.homes.interrupted.insert(queue.clone());
+            if let Some(record) = &stored.current {
+                self.homes.may_lack_keys.insert(queue.clone());
+                if record.messages > 0 {
+                    self.homes.interrupted.insert(queue.clone());
+                }
             }
             self.install_move(&queue, stored, self.stats.started);
         }

@@ -130,7 +130,6 @@ pub(super) fn spawn(shared: &Arc<ManagerState>, queue: &QueueName, id: u64, has_
         keys_after: None,
         doubted_parts: None,
         checks_store: true,
-        known_store: None,
         has_settled_part: false,
         has_consumers,
     };
@@ -161,8 +160,6 @@ struct Mover {
     doubted_parts: Option<u64>,
     /// Whether the destination may have been restored or repaired since its last response.
     checks_store: bool,
-    /// The id of the destination's store, as the channel knew it at the previous step.
-    known_store: Option<u32>,
     /// Whether a cancel has asked the destination about the last part that was sent.
     has_settled_part: bool,
     has_consumers: bool,
@@ -204,7 +201,6 @@ impl Mover {
         if let Some(users) = self.ask(HomeOrder::Users).await? {
             return Err(MoveDelay::Wait(users));
         }
-        self.notice_other_store(&record.other);
         if record.phase == MovePhase::Opening && self.checks_store {
             self.resend_keys(record).await?;
         }
@@ -255,16 +251,6 @@ impl Mover {
         }
     }
 
-    /// Returns to the first key if a reset has accepted another store at `destination`.
-    fn notice_other_store(&mut self, destination: &ManagerName) {
-        let channel = self.shared.channels.get(destination);
-        let store = channel.and_then(|it| it.status.lock().progress.home_store());
-        if std::mem::replace(&mut self.known_store, store) != store {
-            self.keys_after.iter_mut().for_each(String::clear);
-            self.checks_store = true;
-        }
-    }
-
     /// Performs the next step of a cancel.
     ///
     /// The destination may have a part whose confirmation was lost. An empty part makes it confirm
@@ -305,7 +291,11 @@ impl Mover {
         match self.request(record, step).await? {
             HomeAnswer::Taken(part) => Ok(Some(part)),
             HomeAnswer::Done => Ok(None),
-            HomeAnswer::Waits(why) => Err(MoveDelay::Wait(why)),
+            HomeAnswer::Waits(why) => {
+                // A destination that has restarted asks for the keys again in this way.
+                self.checks_store |= record.phase == MovePhase::Opening;
+                Err(MoveDelay::Wait(why))
+            }
             // A destination that disagrees about the move may have lost the earlier parts.
             HomeAnswer::Refused(why) => {
                 if self.doubted_parts != Some(record.parts) {

@@ -222,7 +222,6 @@ fn a_new_home_that_goes_back_to_any_state_of_the_move_stores_no_repeat_twice() {
             }
             net.step();
         }
-        net.crash(A);
         net.start_over(B, copy);
         net.run(10);
         if net.phase(B).is_none() && net.home(B).is_here {
@@ -236,7 +235,7 @@ fn a_new_home_that_goes_back_to_any_state_of_the_move_stores_no_repeat_twice() {
 
 #[test]
 fn a_new_home_that_is_restored_between_two_pages_of_keys_gets_them_all() {
-    let mut net = super::outages::connected();
+    let mut net = Net::new();
     net.define("q", &[("max-depth", "10000")]);
     let puts = (0..5_001).map(|n| request("q", "m", keyed(&n.to_string())));
     net.at[A].put_all(puts.collect()).unwrap();
@@ -246,14 +245,12 @@ fn a_new_home_that_is_restored_between_two_pages_of_keys_gets_them_all() {
         backup = Some(net.at[B].memory.copied(99));
         net.step();
     }
-    net.cut = Some((A, B));
+    // No request fails, so only the destination can make the source notice the restore.
     net.start_over(B, backup.unwrap());
-    net.until(|net| net.home(A).sentence.contains("line cut"));
-    net.cut = None;
     net.until(|net| net.at[A].alarm("channel-stopped").is_some());
     let handle = net.at[A].handle.clone();
-    net.wait(handle.channels().reset(to(B).to, ResetChoice::Resend))
-        .unwrap();
+    let reset = handle.channels().reset(to(B).to, ResetChoice::Resend);
+    net.wait(reset).unwrap();
     net.finish();
     refused(put(&mut net, B, 0), "may have lost");
 }
