@@ -160,9 +160,9 @@ fn only_here(answer: &Value) -> Result<String, Failure> {
     let queue: QueueView = decode(answer)?;
     if queue.reason.as_deref() == Some("queue-moving") {
         return Ok(format!(
-            "; a queue move is under way, and this change affects only the local queue manager. If \
-             \"oncue queue home {name}\" shows that this queue is moving, repeat the command at its \
-             destination, where it may already run",
+            "; a queue move is under way, and this change affects only the local queue manager. \
+             If \"oncue queue home {name}\" shows that this queue is moving, repeat the command at \
+             its destination, where it may already run",
             name = queue.name
         ));
     }

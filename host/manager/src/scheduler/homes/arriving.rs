@@ -230,11 +230,7 @@ impl Manager {
                 return at_once(HomeAnswer::Waits(why.to_owned()));
             }
             MoveStep::Open => {
-                row = MoveRow {
-                    turn: row.turn + 1,
-                    received_until: row.received_until,
-                    ..MoveRow::default()
-                };
+                row = row.opened();
                 home = ManagerName::new(&self.shared.name).ok();
             }
         }

@@ -74,6 +74,17 @@ struct MoveRow {
     is_unconfirmed: bool,
 }
 
+impl MoveRow {
+    /// Returns the record that remains once an incoming move has finished.
+    fn opened(self) -> Self {
+        Self {
+            turn: self.turn + 1,
+            received_until: self.received_until,
+            ..Self::default()
+        }
+    }
+}
+
 /// Tracks queues that are moving to or from this manager. Also tracks disagreements with other
 /// managers about who stores a queue.
 #[derive(Default)]

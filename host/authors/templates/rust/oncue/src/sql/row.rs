@@ -148,14 +148,14 @@ impl<'de> Deserializer<'de> for Row<'_> {
     forward_to_deserialize_any! { unit_struct identifier ignored_any }
 }
 
-/// Fails if `visitor` belongs to a struct with `flatten` or to an untagged enum. Neither reveals the
-/// names of its fields, so it could stand for the row or for the row's only JSON column.
+/// Fails if `visitor` belongs to a struct with `flatten` or to an untagged enum. Neither reveals
+/// the names of its fields, so it could stand for the row or for the row's only JSON column.
 fn check_unambiguous(visitor: &dyn Expected) -> Result<(), Error> {
     let expected = visitor.to_string();
     if expected.starts_with("struct ") || expected == "any value" {
         return Err(Error::custom(
-            "a type with #[serde(flatten)] or #[serde(untagged)] could stand for the row or for its \
-             only JSON column; read the document as a tuple (T,), or select a second column",
+            "a type with #[serde(flatten)] or #[serde(untagged)] could stand for the row or for \
+             its only JSON column; read the document as a tuple (T,), or select a second column",
         ));
     }
     Ok(())
