@@ -211,7 +211,7 @@ impl Manager {
             }
             MoveStep::Part(shipped, unit) => {
                 if !shipped.is_empty() {
-                    row.received_until = Some(self.shared.now());
+                    row.received = Some((mine.other.clone(), self.shared.now()));
                 }
                 mine.parts += 1;
                 mine.messages += shipped.len() as u64;

@@ -144,10 +144,13 @@ impl Manager {
 
     pub(crate) fn recover_moves(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
         for (queue, name, bytes) in host_rows::<QueueName>(recovered, ROW_PREFIX) {
-            let stored: MoveRow = read(RecordKind::Host, name, bytes)?;
+            let mut stored: MoveRow = read(RecordKind::Host, name, bytes)?;
             if let Some(record) = &stored.current {
                 self.homes.may_lack_keys.insert(queue.clone());
-                if record.messages > 0 {
+                if record.messages > 0 && record.phase.is_arriving() {
+                    // An earlier release did not record the time of a part.
+                    let by_now = (record.other.clone(), self.shared.now());
+                    stored.received.get_or_insert(by_now);
                     self.homes.interrupted.insert(queue.clone());
                 }
             }

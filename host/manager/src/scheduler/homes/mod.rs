@@ -56,9 +56,10 @@ struct MoveRow {
     origin: Option<u32>,
     /// The destination of the last move, if this manager was the sender.
     shipped_to: Option<ManagerName>,
-    /// The time at which a move last brought messages here. No younger message came with a move.
+    /// The source of the latest move that brought messages here, and the time of its last part. No
+    /// younger message came with that move.
     #[serde(skip_serializing_if = "Option::is_none")]
-    received_until: Option<Timestamp>,
+    received: Option<(ManagerName, Timestamp)>,
     /// A snapshot of the queue's pauses and limits, taken when it last began moving to another
     /// manager. Used to detect changes that an operator makes during the move.
     safeguards: Safeguards,
@@ -79,7 +80,7 @@ impl MoveRow {
     fn opened(self) -> Self {
         Self {
             turn: self.turn + 1,
-            received_until: self.received_until,
+            received: self.received,
             ..Self::default()
         }
     }
@@ -116,9 +117,11 @@ impl HomeTable {
         self.rows.get(queue).cloned().unwrap_or_default()
     }
 
-    /// Returns the time at which a move last brought messages of `queue` here.
-    fn received_until(&self, queue: &QueueName) -> Option<Timestamp> {
-        self.rows.get(queue)?.received_until
+    /// Returns the time at which a move from `source` last brought messages of `queue` here, unless
+    /// a later move has brought others.
+    fn received_until(&self, queue: &QueueName, source: &ManagerName) -> Option<Timestamp> {
+        let (from, until) = self.rows.get(queue)?.received.as_ref()?;
+        (from == source).then_some(*until)
     }
 
     /// Returns the record of an outgoing move with its transfer marked as begun, or `None` if the

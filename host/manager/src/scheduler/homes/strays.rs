@@ -74,7 +74,7 @@ pub(crate) fn relay_strays(cx: &mut Context, homes: &HomeTable, queue: &QueueNam
             if shared.must_report_expiry(queue, &found.message.header) {
                 mark_redriven(&mut put.header);
             }
-            let is_new = Some(arrival_of(&found.message)) > homes.received_until(queue);
+            let is_new = Some(arrival_of(&found.message)) > homes.received_until(queue, &home);
             put.dead_letter = found.message.dead_letter;
             route.address(&mut put);
             envelope::mark_stray(&mut put, is_new);

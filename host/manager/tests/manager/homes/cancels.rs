@@ -2,7 +2,7 @@
 
 use oncue_manager::contract::home::MoveOrder;
 
-use super::{A, B, Net, cancel, to};
+use super::{A, B, C, Net, cancel, to};
 use crate::values::{name, plain, trapped};
 
 /// Returns managers that both have three messages, because A has missed B's confirmation.
@@ -146,4 +146,24 @@ fn a_cancel_of_a_move_that_an_earlier_release_began_needs_permission_to_reorder(
     let mut net = unconfirmed();
     super::doubtful_keys::edit_move_record(&mut net, A, |row| row["settings"] = ().into());
     super::refused(net.order(A, to(A)), "--allow-reorder");
+}
+
+#[test]
+fn a_message_that_came_from_a_third_manager_does_not_count_as_returning() {
+    let mut net = Net::new();
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    net.at[C].define("q", &[("home", "b")]);
+    net.order(B, to(C)).unwrap();
+    net.finish();
+    let handle = net.at[C].handle.clone();
+    let put = handle.put(vec![plain("q", "m")], Some("app".to_owned()));
+    net.at[C].ask(put).unwrap();
+    net.order(C, to(B)).unwrap();
+    net.finish();
+    force_to_source(&mut net, A);
+    force_to_source(&mut net, B);
+    net.until(|net| net.at[A].depth("q") == 1);
+    let header = net.at[A].browse("q").remove(0).message.header;
+    assert_eq!(header.put_by.unwrap(), "channel/b");
 }
