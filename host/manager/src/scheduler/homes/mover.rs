@@ -198,11 +198,11 @@ impl Mover {
         if record.phase == MovePhase::Cancelling {
             return self.cancel(record).await;
         }
-        if let Some(users) = self.ask(HomeOrder::Users).await? {
-            return Err(MoveDelay::Wait(users));
-        }
-        if record.phase == MovePhase::Opening && self.checks_store {
+        self.check_ready().await?;
+        let is_resending = self.keys_after.as_ref().is_some_and(|it| !it.is_empty());
+        if record.phase == MovePhase::Opening && (self.checks_store || is_resending) {
             self.resend_keys(record).await?;
+            self.check_ready().await?;
         }
         let (mut next, mut last_key) = (Some(record.phase), None);
         let step = match (record.phase, self.keys_after.as_deref()) {
@@ -235,6 +235,12 @@ impl Mover {
         self.advance(record, part, next).await?;
         self.keys_after = (record.phase == MovePhase::Switching).then_some(keys_after);
         Ok(())
+    }
+
+    /// Fails while the move must wait, for example for a task or because of a pause.
+    async fn check_ready(&self) -> Result<(), MoveDelay> {
+        let users = self.ask(HomeOrder::Users).await?;
+        users.map_or(Ok(()), |why| Err(MoveDelay::Wait(why)))
     }
 
     /// Sends all keys again, because the destination may have been restored to a state without
