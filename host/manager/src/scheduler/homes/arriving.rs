@@ -141,6 +141,33 @@ impl HomeTable {
         }
     }
 
+    /// Returns why the queue cannot open yet, if this host has restarted during the move. Its store
+    /// may have gone back to a state without the keys, unnoticed by the source.
+    fn wait_for_keys<C>(
+        &mut self,
+        queue: &QueueName,
+        step: &MoveStep<C>,
+        was_repaired: bool,
+    ) -> Option<String> {
+        let has_asked = self.may_lack_keys.get_mut(queue)?;
+        match step {
+            MoveStep::Keys(_) if *has_asked => {
+                self.may_lack_keys.remove(queue);
+            }
+            // A source of an earlier release only retries, which is safe after a plain restart.
+            MoveStep::Open if !*has_asked || was_repaired => {
+                *has_asked = true;
+                return Some(format!(
+                    "the destination has restarted, and needs the idempotency keys again. If the \
+                     source runs an earlier release, upgrade it, or force the move of queue \
+                     \"{queue}\" at both queue managers"
+                ));
+            }
+            _ => {}
+        }
+        None
+    }
+
     fn flushed(
         &mut self,
         shared: &ManagerState,
@@ -184,6 +211,9 @@ impl Manager {
             row.origin = Some(origin);
         }
         let was_repaired = row.origin.is_some_and(|it| it != origin);
+        if let Some(why) = self.homes.wait_for_keys(queue, &step, was_repaired) {
+            return at_once(HomeAnswer::Waits(why));
+        }
         let is_ahead = mine.parts.checked_sub(1) == Some(theirs.parts);
         let (mut work, mut home, mut answer) = (Box::<Unit>::default(), None, HomeAnswer::Done);
         match step {
@@ -224,11 +254,6 @@ impl Manager {
                 work = with_doubtful_keys(unit, |used| !used.is_durable);
             }
             MoveStep::Keys(unit) => work = unit,
-            // The store may have gone back to a state without the keys, unnoticed by the source.
-            MoveStep::Open if self.homes.may_lack_keys.remove(queue) => {
-                let why = "the destination has restarted, and needs the idempotency keys again";
-                return at_once(HomeAnswer::Waits(why.to_owned()));
-            }
             MoveStep::Open => {
                 row = row.opened();
                 home = ManagerName::new(&self.shared.name).ok();

@@ -146,7 +146,7 @@ impl Manager {
         for (queue, name, bytes) in host_rows::<QueueName>(recovered, ROW_PREFIX) {
             let mut stored: MoveRow = read(RecordKind::Host, name, bytes)?;
             if let Some(record) = &stored.current {
-                self.homes.may_lack_keys.insert(queue.clone());
+                self.homes.may_lack_keys.insert(queue.clone(), false);
                 if record.messages > 0 && record.phase.is_arriving() {
                     // An earlier release did not record the time of a part.
                     let by_now = (record.other.clone(), self.shared.now());

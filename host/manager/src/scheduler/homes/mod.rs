@@ -99,9 +99,9 @@ pub(crate) struct HomeTable {
     /// The queues whose current move had transferred messages when this host started. The restart
     /// has dropped any non-persistent messages that had arrived.
     interrupted: BTreeSet<QueueName>,
-    /// The queues that were moving when this host started, and whose source has not been asked
-    /// since to send their idempotency keys again.
-    may_lack_keys: BTreeSet<QueueName>,
+    /// The queues that were moving when this host started, and whose idempotency keys have not been
+    /// sent again. The value says whether the source has been asked for them.
+    may_lack_keys: BTreeMap<QueueName, bool>,
     claims: claims::Claims,
     forwarding: forwarding::ForwardingAlarms,
     /// When the scheduler began waiting for other managers to confirm queue ownership after a

@@ -254,3 +254,21 @@ fn a_new_home_that_is_restored_between_two_pages_of_keys_gets_them_all() {
     net.finish();
     refused(put(&mut net, B, 0), "may have lost");
 }
+
+#[test]
+fn a_restored_new_home_does_not_open_for_a_source_that_only_retries() {
+    for (origin, opens) in [(2, true), (99, false)] {
+        let mut net = half_moved();
+        let mut before = None;
+        while !net.home(B).is_here {
+            before = Some(net.at[B].memory.copied(origin));
+            net.step();
+        }
+        let (_, open) = net.heard.iter().rfind(|it| it.0 == B).unwrap().clone();
+        net.start_over(B, before.unwrap());
+        for _ in 0..3 {
+            net.deliver(B, open.clone()).unwrap();
+        }
+        assert_eq!(net.home(B).is_here, opens);
+    }
+}
