@@ -51,9 +51,8 @@ MARKED_CAST = re.compile(
 # Follows a parameter that has kept its fraction, until the divisions are resolved.
 FRACTION = "/*fraction*/"
 # SQLAlchemy renders `a // b` as `a / b` if it expects integers. This matches the innermost of them.
-DIVISION = re.compile(r"/\*divide\*/((?:(?!/\*divide\*/).)*?)/\*divided\*/", re.DOTALL)
-# Raises the scale of a quotient, which PostgreSQL could otherwise round up to a whole number.
-PRECISE_ONE = "1." + "0" * 40
+OPERAND = r"((?:(?!/\*divide\*/).)*?)"
+DIVISION = re.compile(rf"/\*divide\*/{OPERAND}/\*by\*/ / {OPERAND}/\*divided\*/", re.DOTALL)
 FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv)
 ORDER_OPERATORS = (
     *(operators.lt, operators.le, operators.gt, operators.ge),
@@ -146,11 +145,11 @@ class _Connection(sql.Connection):
             return placeholder + (FRACTION if is_lossy else cast)
 
         def divide(found: re.Match[str]) -> str:
-            # The quotient must appear once, because it may call a function with side effects.
-            if has_derived_fraction or FRACTION in found[1]:
-                quotient = found[1].replace(FRACTION, "")
-                return f"FLOOR(({PRECISE_ONE} * {quotient})::NUMERIC)::BIGINT"
-            return found[1]
+            if not has_derived_fraction and FRACTION not in found[0]:
+                return f"{found[1]} / {found[2]}"
+            # DIV is exact, and truncates as the division of two integers does.
+            dividend, divisor = (it.replace(FRACTION, "") for it in found.groups())
+            return f"DIV(({dividend})::NUMERIC, ({divisor})::NUMERIC)::BIGINT"
 
         statement = MARKED_CAST.sub(resolve, statement)
         divisions = 1
@@ -201,7 +200,7 @@ class _Compiler(base.PGCompiler):
         operands = (binary.left, binary.right)
         if all(it.type._type_affinity is types.Integer for it in operands):
             dividend, divisor = (self.process(it, **options) for it in operands)
-            return f"/*divide*/({dividend}) / {divisor}/*divided*/"
+            return f"/*divide*/{dividend}/*by*/ / {divisor}/*divided*/"
         text: str = super().visit_floordiv_binary(binary, operator, **options)
         return text
 
