@@ -9,6 +9,9 @@ use crate::wit::oncue::sql::postgres::{Column, Scalar, Value};
 /// The ids of `json` and `jsonb` in `pg_type`.
 const JSON_TYPES: [u32; 2] = [114, 3802];
 
+/// How serde describes the buffer through which it reads flattened fields and untagged enums.
+const BUFFER: &str = "any value";
+
 /// Converts one row to `T`.
 pub(super) fn deserialize<T: DeserializeOwned>(
     columns: &[Column],
@@ -152,7 +155,7 @@ impl<'de> Deserializer<'de> for Row<'_> {
 /// the names of its fields, so it could stand for the row or for the row's only JSON column.
 fn check_unambiguous(visitor: &dyn Expected) -> Result<(), Error> {
     let expected = visitor.to_string();
-    if expected.starts_with("struct ") || expected == "any value" {
+    if expected.starts_with("struct ") || expected == BUFFER {
         return Err(Error::custom(
             "a type with #[serde(flatten)] or #[serde(untagged)] could stand for the row or for \
              its only JSON column; read the document as a tuple (T,), or select a second column",
@@ -241,6 +244,13 @@ impl<'de> Deserializer<'de> for Field {
             Scalar::Float(value) => visitor.visit_f64(value),
             Scalar::Bytes(bytes) => {
                 SeqDeserializer::new(bytes.into_iter()).deserialize_any(visitor)
+            }
+            // The buffer hides the field's type, and serde may ignore a mismatch.
+            Scalar::Numeric(_) if (&visitor as &dyn Expected).to_string() == BUFFER => {
+                Err(Error::custom(
+                    "a numeric cannot be read into a flattened field or an enum's variant; cast \
+                     the column to int8, float8 or text",
+                ))
             }
             Scalar::Json(text)
             | Scalar::Numeric(text)
