@@ -1,5 +1,7 @@
 //! Deserializes rows with serde. A value that does not fit its Rust type is an error.
 
+use std::cell::Cell;
+
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, Expected, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
@@ -12,12 +14,28 @@ const JSON_TYPES: [u32; 2] = [114, 3802];
 /// How serde describes the buffer through which it reads flattened fields and untagged enums.
 const BUFFER: &str = "any value";
 
+thread_local! {
+    /// Whether a `numeric` of the current row was refused. An adapter may ignore that error.
+    static HAS_REFUSED_NUMERIC: Cell<bool> = const { Cell::new(false) };
+}
+
+fn buffered_numeric() -> Error {
+    Error::custom(
+        "a numeric cannot be read into a flattened field, an enum's variant or an adapter that \
+         buffers it; cast the column to the field's type: int8 for i64, float8 for f64, or text",
+    )
+}
+
 /// Converts one row to `T`.
 pub(super) fn deserialize<T: DeserializeOwned>(
     columns: &[Column],
     values: Vec<Value>,
 ) -> Result<T, super::Error> {
-    T::deserialize(Row { columns, values }).map_err(|error| {
+    let mut result = T::deserialize(Row { columns, values });
+    if HAS_REFUSED_NUMERIC.take() {
+        result = Err(buffered_numeric());
+    }
+    result.map_err(|error| {
         let names: Vec<&str> = columns.iter().map(|column| &*column.name).collect();
         let (names, target) = (names.join(", "), std::any::type_name::<T>());
         super::Error::Conversion(format!("the row ({names}) does not fit {target}: {error}"))
@@ -247,10 +265,8 @@ impl<'de> Deserializer<'de> for Field {
             }
             // The buffer hides the field's type, and serde may ignore a mismatch.
             Scalar::Numeric(_) if (&visitor as &dyn Expected).to_string() == BUFFER => {
-                Err(Error::custom(
-                    "a numeric cannot be read into a flattened field or an enum's variant; cast \
-                     the column to int8, float8 or text",
-                ))
+                HAS_REFUSED_NUMERIC.set(true);
+                Err(buffered_numeric())
             }
             Scalar::Json(text)
             | Scalar::Numeric(text)
