@@ -53,6 +53,8 @@ FRACTION = "/*fraction*/"
 # SQLAlchemy renders `a // b` as `a / b` if it expects integers. This matches the innermost of them.
 OPERAND = r"((?:(?!/\*divide\*/).)*?)"
 DIVISION = re.compile(rf"/\*divide\*/{OPERAND}/\*by\*/ / {OPERAND}/\*divided\*/", re.DOTALL)
+# The functions that can return a numeric although SQLAlchemy expects an integer.
+NUMERIC_FUNCTION = re.compile(r"\b(?:sum|extract)\(", re.IGNORECASE)
 FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv)
 ORDER_OPERATORS = (
     *(operators.lt, operators.le, operators.gt, operators.ge),
@@ -133,19 +135,19 @@ class _Connection(sql.Connection):
         """Removes each marked cast that would change its parameter. The compiler cannot decide
         this, because a compiled statement is cached and run with many values."""
         values = parameters if isinstance(parameters, Mapping) else {}
-        has_derived_fraction = False
+        may_have_numeric = NUMERIC_FUNCTION.search(statement) is not None
 
         def resolve(found: re.Match[str]) -> str:
-            nonlocal has_derived_fraction
+            nonlocal may_have_numeric
             placeholder, name, mark, cast, derived = found.groups("")
             if mark == FACTOR:
                 _check_factor(values.get(name), cast)
             is_lossy = _would_change(values.get(name), mark, cast)
-            has_derived_fraction |= is_lossy and bool(derived)
+            may_have_numeric |= is_lossy and bool(derived)
             return placeholder + (FRACTION if is_lossy else cast)
 
         def divide(found: re.Match[str]) -> str:
-            if not has_derived_fraction and FRACTION not in found[0]:
+            if not may_have_numeric and FRACTION not in found[0]:
                 return f"{found[1]} / {found[2]}"
             # DIV is exact, and truncates as the division of two integers does.
             dividend, divisor = (it.replace(FRACTION, "") for it in found.groups())
