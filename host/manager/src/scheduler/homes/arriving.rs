@@ -150,12 +150,13 @@ impl HomeTable {
         was_repaired: bool,
     ) -> Option<String> {
         let has_asked = self.may_lack_keys.get_mut(queue)?;
+        let awaits_keys = self.rows.get(queue).is_some_and(|it| it.awaits_keys);
         match step {
             MoveStep::Keys(_) if *has_asked => {
                 self.may_lack_keys.remove(queue);
             }
-            // A source of an earlier release only retries, which is safe after a plain restart.
-            MoveStep::Open if !*has_asked || was_repaired => {
+            // A source of an earlier release only retries, which is safe if the keys are stored.
+            MoveStep::Open if !*has_asked || was_repaired || awaits_keys => {
                 *has_asked = true;
                 return Some(format!(
                     "the destination has restarted, and needs the idempotency keys again. If the \
@@ -214,6 +215,7 @@ impl Manager {
         if let Some(why) = self.homes.wait_for_keys(queue, &step, was_repaired) {
             return at_once(HomeAnswer::Waits(why));
         }
+        row.awaits_keys = !matches!(step, MoveStep::Keys(_) | MoveStep::Cancel);
         let is_ahead = mine.parts.checked_sub(1) == Some(theirs.parts);
         let (mut work, mut home, mut answer) = (Box::<Unit>::default(), None, HomeAnswer::Done);
         match step {

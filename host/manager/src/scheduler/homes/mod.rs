@@ -54,6 +54,9 @@ struct MoveRow {
     /// repair changes that id, and may lose messages that the source believes to be here.
     #[serde(skip_serializing_if = "Option::is_none")]
     origin: Option<u32>,
+    /// Whether an incoming move has stored a part, but no idempotency keys since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    awaits_keys: bool,
     /// The destination of the last move, if this manager was the sender.
     shipped_to: Option<ManagerName>,
     /// The source of the latest move that brought messages here, and the time of its last part. No

@@ -257,11 +257,14 @@ fn a_new_home_that_is_restored_between_two_pages_of_keys_gets_them_all() {
 
 #[test]
 fn a_restored_new_home_does_not_open_for_a_source_that_only_retries() {
-    for (origin, opens) in [(2, true), (99, false)] {
+    for (origin, has_keys, opens) in [(2, true, true), (99, true, false), (2, false, false)] {
         let mut net = half_moved();
         let mut before = None;
         while !net.home(B).is_here {
-            before = Some(net.at[B].memory.copied(origin));
+            let store = &net.at[B].memory;
+            if has_keys || store.keys(&name("q"), "", 1).unwrap().is_empty() {
+                before = Some(store.copied(origin));
+            }
             net.step();
         }
         let (_, open) = net.heard.iter().rfind(|it| it.0 == B).unwrap().clone();
