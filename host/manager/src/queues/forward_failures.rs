@@ -1,5 +1,5 @@
-//! Records the forwarded requests that a queue's home does not carry out, for the alarm
-//! `forwarding-failing`.
+//! Records the forwarded requests that a queue's home does not carry out, and the local messages
+//! that have no channel to it, for the alarm `forwarding-failing`.
 //!
 //! The record is based on the requests' own results. A channel can be healthy while the home
 //! refuses them, because they need other rights than its batches do.
@@ -74,7 +74,7 @@ impl ForwardFailures {
         self.0.lock().remove(request);
     }
 
-    /// Forgets the failures for lack of a channel to each home for which `has_channel` is true.
+    /// Forgets each failure that a missing channel caused, if that channel now exists.
     pub(crate) fn clear_connected(&self, has_channel: impl Fn(&ManagerName) -> bool) {
         let mut all = self.0.lock();
         all.retain(|(_, kind), it| *kind != ForwardKind::Strays || !has_channel(&it.home));

@@ -3,9 +3,9 @@
 //!
 //! Duplicates are allowed, because a restore or a forced move can cause them. The runs check that:
 //!
-//! - only a restore removes the last copy of a message that no consumer has acknowledged;
+//! - only a restore or a repair removes the last copy of an unacknowledged message;
 //! - at most one manager delivers the queue, and only while no other has a part of it in a move,
-//!   unless a move was forced; and
+//!   unless a move was forced or an unrecognised copy was started; and
 //! - once the managers agree again, no put is confirmed as the repeat of a lost message.
 
 use std::collections::BTreeSet;

@@ -50,8 +50,8 @@ MARKED_CAST = re.compile(
 )
 # Follows a parameter that has kept its fraction, until the divisions are resolved.
 FRACTION = "/*fraction*/"
-# SQLAlchemy renders `a // b` as `a / b` if it expects integers. This matches the innermost of them.
 OPERAND = r"((?:(?!/\*divide\*/).)*?)"
+# SQLAlchemy renders `a // b` as `a / b` if it expects integers. This matches the innermost of them.
 DIVISION = re.compile(rf"/\*divide\*/{OPERAND}/\*by\*/ / {OPERAND}/\*divided\*/", re.DOTALL)
 # The functions that can return a numeric although SQLAlchemy expects an integer.
 NUMERIC_FUNCTION = re.compile(r"\b(?:sum|extract)\(", re.IGNORECASE)
