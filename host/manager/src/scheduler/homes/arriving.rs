@@ -141,34 +141,6 @@ impl HomeTable {
         }
     }
 
-    /// Returns why the queue cannot open yet, if this host has restarted during the move. Its store
-    /// may have gone back to a state without the keys, unnoticed by the source.
-    fn wait_for_keys<C>(
-        &mut self,
-        queue: &QueueName,
-        step: &MoveStep<C>,
-        was_repaired: bool,
-    ) -> Option<String> {
-        let has_asked = self.may_lack_keys.get_mut(queue)?;
-        let awaits_keys = self.rows.get(queue).is_some_and(|it| it.awaits_keys);
-        match step {
-            MoveStep::Keys(_) if *has_asked => {
-                self.may_lack_keys.remove(queue);
-            }
-            // A source of an earlier release only retries, which is safe if the keys are stored.
-            MoveStep::Open if !*has_asked || was_repaired || awaits_keys => {
-                *has_asked = true;
-                return Some(format!(
-                    "the destination has restarted, and needs the idempotency keys again. If the \
-                     source runs an earlier release, upgrade it, or force the move of queue \
-                     \"{queue}\" at both queue managers"
-                ));
-            }
-            _ => {}
-        }
-        None
-    }
-
     fn flushed(
         &mut self,
         shared: &ManagerState,
@@ -212,7 +184,8 @@ impl Manager {
             row.origin = Some(origin);
         }
         let was_repaired = row.origin.is_some_and(|it| it != origin);
-        if let Some(why) = self.homes.wait_for_keys(queue, &step, was_repaired) {
+        let has_keys = !was_repaired && !row.awaits_keys;
+        if let Some(why) = self.homes.restarted.wait_for_keys(queue, &step, has_keys) {
             return at_once(HomeAnswer::Waits(why));
         }
         row.awaits_keys = !matches!(step, MoveStep::Keys(_) | MoveStep::Cancel);
@@ -252,7 +225,7 @@ impl Manager {
             }
             MoveStep::Flush => return self.flush(queue, row, mine, now),
             MoveStep::Keys(unit) if was_repaired => work = with_doubtful_keys(unit, |_| true),
-            MoveStep::Keys(unit) if self.homes.interrupted.contains(queue) => {
+            MoveStep::Keys(unit) if self.homes.restarted.may_have_dropped_messages(queue) => {
                 work = with_doubtful_keys(unit, |used| !used.is_durable);
             }
             MoveStep::Keys(unit) => work = unit,

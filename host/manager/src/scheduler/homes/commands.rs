@@ -135,8 +135,7 @@ impl Manager {
             }
             Some(_) => {}
             None => {
-                self.homes.interrupted.remove(queue);
-                self.homes.may_lack_keys.remove(queue);
+                self.homes.restarted.remove(queue);
                 self.cx.announce("queue", queue.as_str(), now);
             }
         }
@@ -146,12 +145,11 @@ impl Manager {
         for (queue, name, bytes) in host_rows::<QueueName>(recovered, ROW_PREFIX) {
             let mut stored: MoveRow = read(RecordKind::Host, name, bytes)?;
             if let Some(record) = &stored.current {
-                self.homes.may_lack_keys.insert(queue.clone(), false);
+                self.homes.restarted.insert(queue.clone(), record);
                 if record.messages > 0 && record.phase.is_arriving() {
                     // An earlier release did not record the time of a part.
                     let by_now = (record.other.clone(), self.shared.now());
                     stored.received.get_or_insert(by_now);
-                    self.homes.interrupted.insert(queue.clone());
                 }
             }
             self.install_move(&queue, stored, self.stats.started);

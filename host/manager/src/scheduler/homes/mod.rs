@@ -1,7 +1,7 @@
 //! The scheduler's state for queue homes (the managers that store queues) and for moves between
 //! managers. The rules are in [`oncue_core::home`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use oncue_core::alarm::Alarm;
@@ -26,6 +26,7 @@ pub(super) mod holds;
 mod leaving;
 pub(crate) mod mover;
 mod precautions;
+mod restarts;
 mod restored;
 mod safeguards;
 mod settings;
@@ -99,12 +100,7 @@ pub(crate) struct HomeTable {
     /// To preserve order, the move waits until the channels have sent all messages below the cutoff
     /// that were put to the queue or by its handler.
     flush_ends: BTreeMap<QueueName, Sequence>,
-    /// The queues whose current move had transferred messages when this host started. The restart
-    /// has dropped any non-persistent messages that had arrived.
-    interrupted: BTreeSet<QueueName>,
-    /// The queues that were moving when this host started, and whose idempotency keys have not been
-    /// sent again. The value says whether the source has been asked for them.
-    may_lack_keys: BTreeMap<QueueName, bool>,
+    restarted: restarts::RestartedMoves,
     claims: claims::Claims,
     forwarding: forwarding::ForwardingAlarms,
     /// When the scheduler began waiting for other managers to confirm queue ownership after a
