@@ -13,17 +13,14 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{PendingPut, Put};
 use oncue_store::{CommitError, StoreError};
 
-use super::carried_records::{combined, sanitize};
+use super::carried_records::combined;
 use super::channel_sender::ChannelSender;
 use super::messages::check_takes;
 use super::overflow::Overflowing;
-use super::salvage::{Salvaged, salvage};
 use crate::contract::channel::SenderRights;
-use crate::contract::death_history;
 use crate::contract::declared::Loss;
 use crate::contract::error::ApiError;
 use crate::contract::original_put::FirstId;
-use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::contract::reply::is_reply_queue;
 use crate::contract::transfer::{Batch, Carried};
@@ -96,7 +93,7 @@ impl<'a> Arrivals<'a> {
         }
     }
 
-    pub(super) fn sender(&self) -> ChannelSender<'a> {
+    fn sender(&self) -> ChannelSender<'a> {
         ChannelSender {
             shared: self.shared,
             rights: self.rights,
@@ -124,7 +121,7 @@ impl<'a> Arrivals<'a> {
             }
             self.shared.check_no_switch(&carried.to)?;
             self.check_no_return(&carried.to)?;
-            let (mut put, faults) = self.put_of(carried)?;
+            let (mut put, faults) = self.sender().put_of(carried, self.arrival)?;
             self.sender().mark_request(&mut put, carried.is_stray);
             if carried.is_stray || carried.dead_letter.is_some() {
                 // The message already had a position in its group, which `carried.id` may not show.
@@ -156,72 +153,6 @@ impl<'a> Arrivals<'a> {
             self.puts.push(put);
         }
         Ok(None)
-    }
-
-    /// Converts a message received from another queue manager to a local put.
-    ///
-    /// Invalid header fields do not fail the conversion. They are removed or repaired, and the
-    /// returned string describes the problems.
-    pub(super) fn put_of(&self, carried: &Carried) -> Result<(Put, Option<String>), ApiError> {
-        // Queue defaults are not applied, because the sender has applied its own.
-        let (shared, now) = (self.shared, self.arrival);
-        let mut options = carried.options();
-        options.reply_to = options
-            .reply_to
-            .map(|queue| shared.name_here(&queue, self.from));
-        crate::queues::reply_addresses::localize_reply_address(&mut options, self.from);
-        if let Some(publication) = options.amqp.take() {
-            let (sender, to) = (self.sender(), shared.localized(&carried.to));
-            let permitted = sender.with_permitted_keys(publication, &to);
-            options.amqp = permitted.map(|it| sender.with_qualified_user(it));
-        }
-        if options.uses_amqp() {
-            shared.require_amqp()?;
-        }
-        let salvaged = salvage(&mut options);
-        // The persistence may be a queue's default, so it must not mark the idempotency key.
-        options.persistent = None;
-        let request = PutRequest {
-            queue: shared.localized(&carried.to),
-            body: carried.body.clone(),
-            options,
-        };
-        let (id, by) = (shared.store.next_id(), format!("channel/{}", self.from));
-        let mut put = put::build(request, &QueueAttributes::default(), now, id, Some(by))?;
-        crate::queues::lost_marks::accept_flag(&carried.properties, &mut put.header);
-        put.header.put_time = Timestamp(now.0.saturating_sub(carried.age));
-        // A relay measures the time to live from the put time, but an idempotency key must be
-        // checked against the time of the original put.
-        if carried.ttl.is_some() && carried.key.is_none() {
-            put.header.put_time = now;
-        }
-        put.header.expires = carried.expiry.or(carried.ttl).map(|left| now.after(left));
-        if let Some(branches) = carried.branches {
-            death_history::adopt(&mut put.header, branches, |it| {
-                shared.name_here(it, self.from)
-            });
-        }
-        put.header.hop_count = carried.hop_count;
-        put.header.persistent = carried.persistent;
-        let delay = carried.delay.filter(|left| *left > 0);
-        put.due = delay.map(|left| now.after(left.min(put::MAX_DELAY)));
-        if let Some((mut record, age)) = carried.dead_letter.clone() {
-            let sent = Timestamp(record.time.0.saturating_add(age));
-            record.time = Timestamp(now.0.saturating_sub(age));
-            record.queue = self.sender().redrive_target(&record.queue);
-            sanitize(&mut record, id, sent, now);
-            if let Some(mut first) = record.first.take() {
-                (first.queue, first.first) = (self.sender().redrive_target(&first.queue), None);
-                sanitize(&mut first, id, sent, now);
-                record.inherit(&first);
-            }
-            put.dead_letter = Some(record);
-        }
-        let faults = salvaged.map(|Salvaged { faults, properties }| {
-            put.header.properties = properties;
-            faults
-        });
-        Ok((put, faults))
     }
 
     /// Records that `carried` is dropped because it expired in transit.

@@ -14,7 +14,7 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Adopted, Past, Unit, UsedKey};
 
-use super::arrivals::Arrivals;
+use super::channel_sender::ChannelSender;
 use super::handle::Homes;
 use crate::contract::channel::SenderRights;
 use crate::contract::command::Command;
@@ -331,7 +331,12 @@ impl Homes<'_> {
         step: MoveStep<Cargo>,
     ) -> Result<HomeAnswer, ApiError> {
         let shared = self.shared;
-        let unpack = |cargo| self.unpack(&Arrivals::new(shared, rights, from), &queue, cargo);
+        let sender = ChannelSender {
+            shared,
+            rights,
+            from,
+        };
+        let unpack = |cargo| self.unpack(&sender, &queue, cargo);
         let (mut dead_letters, mut scheduled_until) = (ReceivedDeadLetters::default(), None);
         let step = match step {
             MoveStep::Part(shipped, cargo) if shipped.len() != cargo.messages.len() => {
@@ -382,15 +387,15 @@ impl Homes<'_> {
     /// these messages.
     fn unpack(
         self,
-        arrivals: &Arrivals<'_>,
+        sender: &ChannelSender<'_>,
         queue: &QueueName,
         cargo: Cargo,
     ) -> Result<Box<Unit>, ApiError> {
         let (now, mut puts, mut adopted) = (self.shared.now(), Vec::new(), Adopted::default());
         for moved in cargo.messages {
-            let (mut put, _) = arrivals.put_of(&moved.message)?;
+            let (mut put, _) = sender.put_of(&moved.message, now)?;
             // The sender was the queue's home, so its record of each message's origin is trusted.
-            arrivals.sender().check_reply_to(&put)?;
+            sender.check_reply_to(&put)?;
             put.queue = queue.clone();
             put.header.put_by = moved.put_by.filter(|name| name.len() <= MAX_TEXT);
             let first = FirstId::of(moved.message.id, &moved.message.properties);

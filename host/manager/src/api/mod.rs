@@ -7,6 +7,7 @@
 mod arrivals;
 mod backups;
 mod bulk;
+mod carried_puts;
 mod carried_records;
 mod channel_sender;
 mod channels;
