@@ -238,9 +238,11 @@ impl Mover {
     }
 
     /// Fails while the move must wait, for example for a task or because of a pause.
-    async fn check_ready(&self) -> Result<(), MoveDelay> {
-        let users = self.ask(HomeOrder::Users).await?;
-        users.map_or(Ok(()), |why| Err(MoveDelay::Wait(why)))
+    async fn check_ready(&mut self) -> Result<(), MoveDelay> {
+        let users = self.ask(HomeOrder::Users).await;
+        // The destination can be restored during a wait, without any request failing.
+        self.checks_store |= !matches!(users, Ok(None));
+        users?.map_or(Ok(()), |why| Err(MoveDelay::Wait(why)))
     }
 
     /// Sends all keys again, because the destination may have been restored to a state without

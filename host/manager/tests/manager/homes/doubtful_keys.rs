@@ -275,3 +275,22 @@ fn a_restored_new_home_does_not_open_for_a_source_that_only_retries() {
         assert_eq!(net.home(B).is_here, opens);
     }
 }
+
+/// A destination of an earlier release does not ask for the keys after a restore.
+#[test]
+fn a_move_that_was_halted_in_its_last_step_sends_the_keys_again() {
+    let mut net = Net::new();
+    net.at[A].put_with("q", "m", keyed("the-key"));
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.phase(A) == Some(MovePhase::Opening));
+    for is_paused in [true, false] {
+        net.heard.clear();
+        let handle = net.at[A].handle.clone();
+        let paused = net.at[A].ask(handle.queues().pause(name("q"), is_paused));
+        paused.unwrap();
+        net.run(5);
+        assert_eq!(net.home(B).is_here, !is_paused);
+    }
+    let mut requests = net.heard.iter().map(|it| String::from_utf8_lossy(&it.1));
+    assert!(requests.any(|it| it.contains("the-key")));
+}
