@@ -82,7 +82,7 @@ impl Spread {
 
     fn serve_everything(&mut self) -> Checked {
         let (mut waiting, mut since) = (Vec::new(), self.fleet.now());
-        let mut has_waited_for_sweep = false;
+        let (mut has_waited_for_sweep, mut has_undone_rollouts) = (false, false);
         loop {
             let choice = self
                 .fleet
@@ -115,6 +115,11 @@ impl Spread {
                     Some(_) if is_overdue && !has_waited_for_sweep && self.is_home_held() => {
                         self.pass(self.setup.sweep_period)?;
                         (has_waited_for_sweep, since) = (true, self.fleet.now());
+                    }
+                    Some(_)
+                        if is_overdue && !has_undone_rollouts && self.undo_halting_rollouts() =>
+                    {
+                        (has_undone_rollouts, since) = (true, self.fleet.now());
                     }
                     Some(what) if is_overdue => return self.fail(Promise::Service, what),
                     Some(_) => {}

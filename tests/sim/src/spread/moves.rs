@@ -82,6 +82,19 @@ impl Spread {
             && channels.all(|(from, to)| self.channel(from, to).is_some_and(|it| it.depth == 0)))
     }
 
+    /// Undoes the rollouts at any manager whose move they have halted, as the move's status asks.
+    /// Returns whether there was such a manager.
+    pub(super) fn undo_halting_rollouts(&mut self) -> bool {
+        let is_halted = |view: HomeView| view.sentence.contains("the plugin's version changed");
+        let managers = self.layout.managers();
+        let halted =
+            Vec::from_iter(managers.filter(|at| self.home_view(*at).is_some_and(is_halted)));
+        for at in &halted {
+            self.reload(*at, 0);
+        }
+        !halted.is_empty()
+    }
+
     pub(super) fn cancel_move(&mut self) {
         for home in self.homes() {
             self.ledger.lock().has_cancelled_a_move = true;
