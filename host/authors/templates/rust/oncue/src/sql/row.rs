@@ -171,9 +171,11 @@ impl<'de> Deserializer<'de> for Row<'_> {
 
 /// Fails if `visitor` belongs to a struct with `flatten` or to an untagged enum. Neither reveals
 /// the names of its fields, so it could stand for the row or for the row's only JSON column.
-fn check_unambiguous(visitor: &dyn Expected) -> Result<(), Error> {
-    let expected = visitor.to_string();
-    if expected.starts_with("struct ") || expected == BUFFER {
+fn check_unambiguous<V: Expected>(visitor: &V) -> Result<(), Error> {
+    let expected = (visitor as &dyn Expected).to_string();
+    // `#[serde(expecting)]` replaces the description of a derived visitor, but not its name.
+    let is_derived = std::any::type_name::<V>().contains("::__Visitor");
+    if is_derived || expected.starts_with("struct ") || expected == BUFFER {
         return Err(Error::custom(
             "a type with #[serde(flatten)] or #[serde(untagged)] could stand for the row or for \
              its only JSON column; read the document as a tuple (T,), or select a second column",
@@ -228,9 +230,9 @@ macro_rules! forward_to_json_or_any {
     )*};
 }
 
-/// Implements the `Deserializer` methods for numbers so that they also accept PostgreSQL's
+/// Implements the `Deserializer` methods for integers so that they also accept PostgreSQL's
 /// `numeric` type, which `sum` and `avg` return.
-macro_rules! numbers {
+macro_rules! integers {
     ($($method:ident $visit:ident $kind:ty,)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
             return_if_json!(self.$method(visitor));
@@ -239,6 +241,27 @@ macro_rules! numbers {
             };
             let misfit = |_| format!("the numeric {text} is not a valid {}", stringify!($kind));
             visitor.$visit(text.parse::<$kind>().map_err(misfit).map_err(Error::custom)?)
+        }
+    )*};
+}
+
+/// Implements the `Deserializer` methods for floats. Like `integers!`, but also refuses a finite
+/// value that Rust would convert to infinity.
+macro_rules! floats {
+    ($($method:ident $visit:ident $kind:ty,)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            return_if_json!(self.$method(visitor));
+            let text = match &self.0 {
+                Value::Single(Scalar::Numeric(text)) => text.clone(),
+                Value::Single(Scalar::Float(value)) if (*value as $kind).is_infinite() => {
+                    format!("{value:e}")
+                }
+                _ => return self.deserialize_any(visitor),
+            };
+            let has_digits = text.contains(|it: char| it.is_ascii_digit());
+            let value = text.parse::<$kind>().ok().filter(|it| it.is_finite() || !has_digits);
+            let misfit = || format!("the number {text} is not a valid {}", stringify!($kind));
+            visitor.$visit(value.ok_or_else(misfit).map_err(Error::custom)?)
         }
     )*};
 }
@@ -312,14 +335,15 @@ impl<'de> Deserializer<'de> for Field {
         visitor.visit_unit()
     }
 
-    numbers! {
+    integers! {
         deserialize_i8 visit_i8 i8, deserialize_i16 visit_i16 i16,
         deserialize_i32 visit_i32 i32, deserialize_i64 visit_i64 i64,
         deserialize_u8 visit_u8 u8, deserialize_u16 visit_u16 u16,
         deserialize_u32 visit_u32 u32, deserialize_u64 visit_u64 u64,
         deserialize_i128 visit_i128 i128, deserialize_u128 visit_u128 u128,
-        deserialize_f32 visit_f32 f32, deserialize_f64 visit_f64 f64,
     }
+
+    floats! { deserialize_f32 visit_f32 f32, deserialize_f64 visit_f64 f64, }
 
     forward_to_json_or_any! {
         deserialize_bytes() deserialize_byte_buf() deserialize_map() deserialize_seq()
