@@ -261,6 +261,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             python!("oncue/sql/_errors.py"),
             python!("oncue/sql/_placeholders.py"),
             python!("oncue/sql/_positions.py"),
+            python!("oncue/sql/_integers.py"),
             python!("oncue/sql/_ranges.py"),
             python!("oncue/sql/_settings.py"),
             python!("oncue/sql/_values.py"),

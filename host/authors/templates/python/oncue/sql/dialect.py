@@ -11,11 +11,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from sqlalchemy import event, exc, pool, types
-from sqlalchemy.dialects.postgresql import ARRAY, base, pg8000, pg_catalog, ranges
+from sqlalchemy.dialects.postgresql import ARRAY, DOMAIN, base, pg8000, pg_catalog, ranges
 from sqlalchemy.sql import operators
 
 from oncue import sql
 
+from ._integers import is_integer
 from ._ranges import MultiRange, SingleRange
 from ._settings import EXPIRED, SettingExpired, Settings
 
@@ -53,8 +54,6 @@ FRACTION = "/*fraction*/"
 OPERAND = r"((?:(?!/\*divide\*/).)*?)"
 # SQLAlchemy renders `a // b` as `a / b` if it expects integers. This matches the innermost of them.
 DIVISION = re.compile(rf"/\*divide\*/{OPERAND}/\*by\*/ / {OPERAND}/\*divided\*/", re.DOTALL)
-# The functions that can return a numeric although SQLAlchemy expects an integer.
-NUMERIC_FUNCTION = re.compile(r"\b(?:sum|extract)\(", re.IGNORECASE)
 FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv)
 ORDER_OPERATORS = (
     *(operators.lt, operators.le, operators.gt, operators.ge),
@@ -101,6 +100,22 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
     return not math.isfinite(value) or abs(value - round(value)) > tolerance
 
 
+def _truncated_quotient(dividend: str, divisor: str) -> str:
+    """Returns SQL that divides numbers of any type exactly, and truncates as integers do."""
+    return f"DIV(({dividend})::NUMERIC, ({divisor})::NUMERIC)::BIGINT"
+
+
+def _without_domain(kind: Any) -> Any:
+    """Returns the base type of a domain, or of an array of domains, if that has a length. A cast to
+    the domain would silently cut a longer value."""
+    base_type = element = getattr(kind, "item_type", kind)
+    while isinstance(base_type, DOMAIN):
+        base_type = base_type.data_type
+    if base_type is element or not getattr(base_type, "length", None):
+        return kind
+    return base_type if element is kind else ARRAY(base_type)
+
+
 def _check_factor(value: object, cast: str) -> None:
     """Raises an error if a factor's fraction is so small that it may be a rounding error."""
     if _would_change(value, FACTOR, cast) and not _would_change(value, DECORATED, cast):
@@ -135,23 +150,21 @@ class _Connection(sql.Connection):
         """Removes each marked cast that would change its parameter. The compiler cannot decide
         this, because a compiled statement is cached and run with many values."""
         values = parameters if isinstance(parameters, Mapping) else {}
-        may_have_numeric = NUMERIC_FUNCTION.search(statement) is not None
+        has_derived_fraction = False
 
         def resolve(found: re.Match[str]) -> str:
-            nonlocal may_have_numeric
+            nonlocal has_derived_fraction
             placeholder, name, mark, cast, derived = found.groups("")
             if mark == FACTOR:
                 _check_factor(values.get(name), cast)
             is_lossy = _would_change(values.get(name), mark, cast)
-            may_have_numeric |= is_lossy and bool(derived)
+            has_derived_fraction |= is_lossy and bool(derived)
             return placeholder + (FRACTION if is_lossy else cast)
 
         def divide(found: re.Match[str]) -> str:
-            if not may_have_numeric and FRACTION not in found[0]:
+            if not has_derived_fraction and FRACTION not in found[0]:
                 return f"{found[1]} / {found[2]}"
-            # DIV is exact, and truncates as the division of two integers does.
-            dividend, divisor = (it.replace(FRACTION, "") for it in found.groups())
-            return f"DIV(({dividend})::NUMERIC, ({divisor})::NUMERIC)::BIGINT"
+            return _truncated_quotient(*(it.replace(FRACTION, "") for it in found.groups()))
 
         statement = MARKED_CAST.sub(resolve, statement)
         divisions = 1
@@ -202,6 +215,8 @@ class _Compiler(base.PGCompiler):
         operands = (binary.left, binary.right)
         if all(it.type._type_affinity is types.Integer for it in operands):
             dividend, divisor = (self.process(it, **options) for it in operands)
+            if not all(is_integer(it) for it in operands):
+                return _truncated_quotient(dividend, divisor)
             return f"/*divide*/{dividend}/*by*/ / {divisor}/*divided*/"
         text: str = super().visit_floordiv_binary(binary, operator, **options)
         return text
@@ -220,7 +235,7 @@ class _Compiler(base.PGCompiler):
     def render_bind_cast(self, type_: Any, dbapi_type: Any, sqltext: str) -> str:
         """Casts a parameter without changing its value. SQLAlchemy gives a parameter the type of
         the column next to it, which would round the rate in `price * rate` to the price's scale."""
-        cast: str = super().render_bind_cast(type_, dbapi_type, "")
+        cast: str = super().render_bind_cast(type_, _without_domain(dbapi_type), "")
         if cast.removesuffix("[]") in NARROWING_CASTS:
             mark = DECORATED if isinstance(type_, types.TypeDecorator) else IMPLIED
             return sqltext + mark + cast + (DERIVED if self._derived_depth else "")
