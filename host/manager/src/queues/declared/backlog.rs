@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use oncue_core::declared::DeathReason;
 use oncue_core::message::{Body, Message};
 use oncue_core::message_limits::metadata_bytes;
+use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::OwnerId;
 
 use super::DeclaredQueues;
@@ -82,6 +83,18 @@ impl DeclaredQueues {
             self.has_backlog.store(false, Ordering::SeqCst);
         }
         next
+    }
+
+    /// Removes and returns all messages of `queue` that are waiting to be discarded.
+    pub(crate) fn withdraw_discards(&self, queue: &QueueName) -> VecDeque<Discard> {
+        let mut backlog = self.backlog.lock();
+        let all = std::mem::take(&mut backlog.discards).into_iter();
+        let withdrawn: VecDeque<Discard>;
+        (withdrawn, backlog.discards) = all.partition(|it| it.queue.name == *queue);
+        backlog.bytes -= withdrawn.iter().map(Discard::bytes).sum::<u64>();
+        self.has_backlog
+            .store(!backlog.discards.is_empty(), Ordering::SeqCst);
+        withdrawn
     }
 
     /// Returns whether the backlog of messages awaiting discard is full.

@@ -1,13 +1,16 @@
 //! Commits the removal of messages that expired or were pushed out of a declared queue. A message
 //! and its dead letters change places in one unit of work, so a crash loses neither.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use oncue_core::code::Code;
 use oncue_core::declared::DeathReason;
+use oncue_core::message::Sequence;
+use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{Disposition, Settle};
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
 use oncue_store::{Commit, CommitError};
 
 use crate::queues::declared::{Discard, Reservations};
@@ -41,14 +44,23 @@ struct Submitted {
     expired: u64,
 }
 
+/// The messages of one queue that are waiting for another attempt to discard them.
+struct Postponed {
+    until: Timestamp,
+    held: Vec<(OwnerId, Sequence)>,
+}
+
 /// Tracks the removal of messages that expired or exceeded a client-declared queue's length limit,
 /// until the removal is durable.
 #[derive(Default)]
 pub(super) struct Discarding {
     submitted: Vec<Submitted>,
-    /// The batches of messages that could not be removed. Each batch stays locked until its
-    /// timestamp, and then returns to its queue.
-    failed: VecDeque<(Timestamp, HeldBy)>,
+    /// The queues whose messages cannot be discarded for now. A queue's later messages join the
+    /// earlier ones, and all return to the queue together, which keeps the dead letters in order.
+    postponed: BTreeMap<QueueName, Postponed>,
+    /// The messages that could not be read, which must not hold up their queue. Each stays locked
+    /// until its timestamp, and then returns to its queue.
+    unreadable: VecDeque<(Timestamp, HeldBy)>,
     spills_until: Option<Timestamp>,
 }
 
@@ -58,12 +70,21 @@ impl Discarding {
     }
 
     pub(super) fn next_turn(&self) -> Option<Timestamp> {
-        self.failed.front().map(|(time, _)| *time)
+        let unreadable = self.unreadable.front().map(|(time, _)| *time);
+        let postponed = self.postponed.values().map(|it| it.until);
+        postponed.chain(unreadable).min()
     }
 
     pub(super) fn advance(&mut self, shared: &ManagerState, now: Timestamp) {
-        while let Some((_, (owner, places))) = self.failed.pop_front_if(|it| it.0 <= now) {
+        while let Some((_, (owner, places))) = self.unreadable.pop_front_if(|it| it.0 <= now) {
             shared.store.release(owner, &places);
+        }
+        for (queue, postponed) in self.postponed.extract_if(.., |_, it| it.until <= now) {
+            let later = shared.declared.withdraw_discards(&queue).into_iter();
+            let later = later.map(|it| (it.owner, it.message.header.id.sequence));
+            for (owner, sequence) in postponed.held.into_iter().chain(later) {
+                shared.store.release(owner, &[(queue.clone(), sequence)]);
+            }
         }
         if self.spills_until.take_if(|until| *until <= now).is_some() {
             shared.declared.spills.store(false, Ordering::Relaxed);
@@ -92,8 +113,9 @@ impl Discarding {
                         shared.declared.spills.store(true, Ordering::Relaxed);
                         self.spills_until = Some(now.after(SPILL_PERIOD));
                     }
-                    let held = (it.held.0, std::mem::take(&mut it.held.1));
-                    self.failed.push_back((now.after(RETRY_DELAY), held));
+                    for (queue, sequence) in std::mem::take(&mut it.held.1) {
+                        postpone(&mut self.postponed, queue, (it.held.0, sequence), now);
+                    }
                 }
             }
             false
@@ -111,41 +133,24 @@ impl Discarding {
         let mut unit = settlement(owner, Vec::new());
         let (mut reservations, mut bytes) = (Reservations::default(), 0);
         let (mut next, mut expired) = (Some(first), 0);
-        while let Some(Discard {
-            queue,
-            message,
-            reason,
-            ..
-        }) = next
-        {
+        while let Some(discard) = next {
+            let Discard { queue, message, .. } = &discard;
             let (sequence, before) = (message.header.id.sequence, unit.puts.len());
-            let disposition = match shared.keep_restored(&queue.name, &message, reason) {
-                Some(kept) => Ok(kept),
-                None => shared
-                    .discard(&queue, &message, reason, &mut unit, &mut reservations)
-                    .map(|()| Disposition::Remove),
-            };
-            match disposition {
-                Ok(disposition) => {
-                    if reason == DeathReason::Expired && matches!(disposition, Disposition::Remove)
-                    {
-                        expired += 1;
-                        shared.remember(&queue.name, &message, &disposition, Settler::Timer);
-                    }
-                    queue.settled([sequence]);
-                    let queue = queue.name.clone();
-                    unit.settles.push(Settle {
-                        queue,
-                        sequence,
-                        disposition,
-                    });
+            if let Some(disposition) =
+                self.prepare(shared, &discard, (&mut unit, &mut reservations), now)
+            {
+                if discard.reason == DeathReason::Expired
+                    && matches!(disposition, Disposition::Remove)
+                {
+                    expired += 1;
+                    shared.remember(&queue.name, message, &disposition, Settler::Timer);
                 }
-                Err(error) => {
-                    let (queue, id) = (&queue.name, message.header.id);
-                    tracing::warn!(%queue, %id, %error, "a message cannot be dead-lettered yet");
-                    let held = (owner, vec![(queue.clone(), sequence)]);
-                    self.failed.push_back((now.after(RETRY_DELAY), held));
-                }
+                queue.settled([sequence]);
+                unit.settles.push(Settle {
+                    queue: queue.name.clone(),
+                    sequence,
+                    disposition,
+                });
             }
             bytes += message.header.size * (unit.puts.len() - before) as u64;
             let has_room =
@@ -165,4 +170,52 @@ impl Discarding {
             expired,
         });
     }
+
+    /// Adds a message's dead letters to `unit`, and returns how to settle the message. Returns
+    /// `None` if the message must wait for another attempt.
+    fn prepare(
+        &mut self,
+        shared: &ManagerState,
+        discard: &Discard,
+        (unit, reservations): (&mut Unit, &mut Reservations),
+        now: Timestamp,
+    ) -> Option<Disposition> {
+        let (queue, id) = (&discard.queue.name, discard.message.header.id);
+        if !self.postponed.contains_key(queue) {
+            let (message, reason) = (&discard.message, discard.reason);
+            if let Some(kept) = shared.keep_restored(queue, message, reason) {
+                return Some(kept);
+            }
+            let Err(error) = shared.discard(&discard.queue, message, reason, unit, reservations)
+            else {
+                return Some(Disposition::Remove);
+            };
+            tracing::warn!(%queue, %id, %error, "a message cannot be dead-lettered yet");
+            if error.code != Code::QueueMoving {
+                let held = (discard.owner, vec![(queue.clone(), id.sequence)]);
+                self.unreadable.push_back((now.after(RETRY_DELAY), held));
+                return None;
+            }
+        }
+        postpone(
+            &mut self.postponed,
+            queue.clone(),
+            (discard.owner, id.sequence),
+            now,
+        );
+        None
+    }
+}
+
+fn postpone(
+    postponed: &mut BTreeMap<QueueName, Postponed>,
+    queue: QueueName,
+    held: (OwnerId, Sequence),
+    now: Timestamp,
+) {
+    let new = || Postponed {
+        until: now.after(RETRY_DELAY),
+        held: Vec::new(),
+    };
+    postponed.entry(queue).or_insert_with(new).held.push(held);
 }

@@ -3,6 +3,7 @@
 mod away;
 mod blocked_groups;
 mod cancels;
+mod dead_lettering;
 mod disturbed;
 mod doubtful_keys;
 mod moves;

@@ -1,0 +1,29 @@
+//! Expired messages keep their order while the queue that they are dead-lettered to moves.
+
+use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::home::MovePhase;
+
+use super::{A, B, Net, to};
+
+#[test]
+fn messages_that_expire_during_the_switch_are_dead_lettered_in_order() {
+    let mut net = Net::new();
+    let arguments = [
+        ("x-message-ttl", Integer(300)),
+        ("x-dead-letter-exchange", Text("")),
+        ("x-dead-letter-routing-key", Text("q")),
+    ];
+    crate::declared::declare(&mut net.at[A], "delay", &arguments);
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.phase(A) == Some(MovePhase::Switching));
+    let bodies = Vec::from_iter((0..60).map(|number| number.to_string()));
+    for (index, body) in bodies.iter().enumerate() {
+        net.at[A].put("delay", body);
+        match index < 15 {
+            true => net.at[A].advance(100),
+            false => net.step(),
+        }
+    }
+    net.until(|net| net.at[B].depth("q") == 60);
+    assert_eq!(net.at[B].bodies("q"), bodies);
+}
