@@ -208,6 +208,12 @@ pub struct Precautions {
     /// The plugin may already have key-value data on the destination queue manager, and that data
     /// may be stale. This flag allows the move anyway.
     pub reuses_state: bool,
+    /// Whether the operator passed `--allow-reorder` to the move command.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allows_reorder: bool,
+    /// Whether the queue may hold failed messages that have a group, as a backout queue can.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_have_grouped_failures: bool,
     /// Whether an AMQP client declared the queue on the source queue manager.
     ///
     /// If not, the move is refused when the queue at the destination is AMQP-declared, because that

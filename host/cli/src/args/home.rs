@@ -36,7 +36,7 @@ pub(crate) struct MoveQueueArgs {
     /// Move the queue even if its plugin already has state at the destination, and use that state
     #[arg(long)]
     pub(crate) reuse_state: bool,
-    /// Cancel a move even if messages that have moved would return behind later ones
+    /// Cancel a move, or move a backout queue, even if that could reorder messages
     #[arg(long)]
     pub(crate) allow_reorder: bool,
     /// Return as soon as the move has started

@@ -105,8 +105,8 @@ impl HomeTable {
             ),
             (
                 entry.counts.depth() > 0,
-                "the queue already has messages (if an earlier move left them, they may be the \
-                 only copies, so let them return to the source; otherwise remove them)",
+                "the queue already has messages (they may be the only copies, so wait until they \
+                 have been forwarded to the source)",
             ),
             (
                 would_discard(&catalog.shared, queue, needs.precautions.as_ref()),

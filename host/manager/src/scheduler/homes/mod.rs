@@ -19,6 +19,7 @@ use crate::contract::home::Shipped;
 use crate::queues::{ManagerState, own_name};
 
 mod arriving;
+mod backouts;
 mod claims;
 mod commands;
 mod forwarding;

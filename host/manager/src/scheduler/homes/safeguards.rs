@@ -5,15 +5,17 @@
 use std::sync::Arc;
 
 use oncue_core::canary::canary;
+use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::home::{MovePhase, Precautions};
-use oncue_core::message::{MessageId, Sequence};
+use oncue_core::message::{Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::schedule::on_clocks_of;
 use oncue_core::time::Timestamp;
 use oncue_store::{MessageState, StoreError};
 
+use super::backouts::wait_for_backouts;
 use super::holds::{LOOKED_THROUGH, users_of};
 use super::precautions::{self, process_of, safeguards_of};
 use super::{HomeTable, MoveRow};
@@ -111,6 +113,9 @@ impl HomeTable {
         if let Some(id) = message_with_request(&cx.shared, queue)? {
             return Ok(Some(request_stall(&cx.shared, queue, id)));
         }
+        if let Some(why) = wait_for_backouts(&cx.shared, entry)? {
+            return Ok(Some(why));
+        }
         // The queue's tasks have ended, so all their outputs have a lower sequence.
         let next = || cx.shared.store.next_id().sequence;
         let end = *self.flush_ends.entry(queue.clone()).or_insert_with(next);
@@ -118,9 +123,9 @@ impl HomeTable {
         Ok(waiting.first().map(|channel| {
             let (name, state) = (&channel.name, channel.status.lock().word());
             format!(
-                "the move is waiting for channel \"{name}\", which is {state}. The queue's handler \
-                 put messages that this channel must send first, so that newer messages cannot \
-                 overtake them"
+                "the move is waiting for channel \"{name}\", which is {state}. This channel must \
+                 first send the messages that the queue's handler put or that have failed, so that \
+                 newer messages cannot overtake them"
             )
         }))
     }
@@ -166,20 +171,20 @@ pub(super) fn precautions_of(
         if matches!(state, "stopped" | "retrying") {
             let why = format!(
                 "channel \"{channel}\" is {state}. That channel may still hold messages that the \
-                 queue's handler put, and newer messages could overtake them after a move. See \
-                 \"oncue channel show {channel}\"",
+                 queue's handler put or that have failed, and newer messages could overtake them \
+                 after a move. See \"oncue channel show {channel}\"",
                 channel = channel.name
             );
             let summary = format!(
                 "queue \"{queue}\" cannot move, because a channel is failing and may still hold \
-                 messages from the queue's handler, which newer messages could overtake. Try again \
-                 when the channel is running"
+                 messages from the queue or its handler, which newer messages could overtake. Try \
+                 again when the channel is running"
             );
             let text = format!("queue \"{queue}\" cannot move: {why}");
             return Err(ApiError::restricted(Code::MoveRefused, summary, text));
         }
     }
-    Ok(precautions::describe(catalog, targets, entry, order))
+    Ok(precautions::describe(catalog, targets, entry, order)?)
 }
 
 /// Fails if `queue` cannot move to another manager because a dead letter is blocking one of its
@@ -294,8 +299,9 @@ pub(super) fn request_stall(shared: &ManagerState, queue: &QueueName, id: Messag
     )
 }
 
-/// Returns the channels that may have unsent messages put by the handler of queue `entry`. Messages
-/// with a sequence number of `end` or higher are ignored.
+/// Returns the channels that may have unsent messages that the handler of queue `entry` put, or
+/// that are on the way to its backout queue. Messages with a sequence number of `end` or higher are
+/// ignored.
 ///
 /// A channel is also included if its backlog is too long to search.
 fn channels_with_outputs(
@@ -306,22 +312,30 @@ fn channels_with_outputs(
     if canary("move-overtakes-outputs") {
         return Ok(Vec::new());
     }
-    let Some(process) = &entry.attributes.process else {
+    let process = entry.attributes.process.as_ref();
+    let may_put = process.is_some()
+        && process_of(catalog, entry).is_none_or(|it| {
+            it.output.is_some() || !it.grants.put.is_empty() || !it.grants.publish.is_empty()
+        });
+    let backout = entry.attributes.backout_queue.as_ref();
+    let backout_home = backout.and_then(|it| catalog.shared.home_elsewhere(it));
+    if process.is_none() && backout_home.is_none() {
         return Ok(Vec::new());
+    }
+    let (putter, mut holding) = (process.map(|it| format!("process/{it}")), Vec::new());
+    let is_output = |it: &Message| {
+        (putter.is_some() && it.header.put_by == putter)
+            || envelope::target(&it.header).is_some_and(|to| Some(&to.local()) == backout)
     };
-    let attributes = catalog.processes.get(process).map(|it| &it.attributes);
-    let may_put = attributes.is_none_or(|it| {
-        it.output.is_some() || !it.grants.put.is_empty() || !it.grants.publish.is_empty()
-    });
-    let (putter, mut holding) = (Some(format!("process/{process}")), Vec::new());
     for channel in catalog.shared.channels.all() {
         let depth = catalog.shared.depth(&channel.queue);
         let store = &catalog.shared.store;
         let mut earlier = store.earliest(&channel.queue, LOOKED_THROUGH, BATCH_BYTES)?;
         let searched = earlier.len();
         earlier.retain(|it| it.message.header.id.sequence < end);
-        let may_have_more = may_put && earlier.len() == searched && depth > searched as u64;
-        if may_have_more || earlier.iter().any(|it| it.message.header.put_by == putter) {
+        let is_used = may_put || backout_home.as_ref() == Some(&channel.name);
+        let may_have_more = is_used && earlier.len() == searched && depth > searched as u64;
+        if may_have_more || earlier.iter().any(|it| is_output(&it.message)) {
             holding.push(channel);
         }
     }

@@ -1,6 +1,7 @@
 //! Three managers with a channel from each to each, stepped together.
 
 mod away;
+mod backouts;
 mod blocked_groups;
 mod cancels;
 mod dead_lettering;

@@ -1,0 +1,75 @@
+//! A move keeps the order of a group on a backout queue.
+
+use oncue_manager::contract::port::PutOptions;
+
+use super::{A, B, Net, cancel, refused, to};
+use crate::values::{name, retry};
+
+/// Returns managers whose queue `in` is stored at B and backs out to `q`, which is stored at A.
+fn with_failing_queue() -> Net {
+    let mut net = Net::new();
+    for site in [A, B] {
+        let attributes = [("backout-queue", "q"), ("backout-threshold", "1")];
+        net.at[site].plugin("p", &[], &[("in", &attributes)]);
+    }
+    net.define("in", &[("home", "b")]);
+    net
+}
+
+fn fail(net: &mut Net, group: Option<&str>) {
+    let options = PutOptions {
+        group: group.map(str::to_owned),
+        ..PutOptions::default()
+    };
+    net.at[B].put_with("in", "m", options);
+    net.at[B].run(|_| retry());
+}
+
+#[test]
+fn a_backout_queue_with_grouped_failures_moves_to_their_source_only_if_reordering_is_allowed() {
+    let mut net = with_failing_queue();
+    fail(&mut net, Some("g"));
+    net.until(|net| net.at[A].depth("q") == 1);
+    net.finish();
+    refused(net.order(A, to(B)), "--allow-reorder");
+    net.order(A, cancel(B)).unwrap();
+    net.finish();
+    assert_eq!(net.at[B].depth("q"), 1);
+}
+
+#[test]
+fn a_backout_queue_without_groups_moves() {
+    let mut net = with_failing_queue();
+    fail(&mut net, None);
+    net.until(|net| net.at[A].depth("q") == 1);
+    net.finish();
+    net.order(A, to(B)).unwrap();
+}
+
+#[test]
+fn a_backout_queue_does_not_move_while_failures_are_on_their_way_to_it() {
+    let mut net = with_failing_queue();
+    net.cut = Some((B, A));
+    fail(&mut net, Some("g"));
+    net.until(|net| net.at[B].depth("to.a") == 1);
+    refused(net.order(A, to(B)), "--allow-reorder");
+}
+
+#[test]
+fn a_queue_moves_only_after_its_earlier_failures_have_reached_their_backout_queue() {
+    let mut net = with_failing_queue();
+    let handle = net.at[B].handle.clone();
+    net.at[B].define("to.a", &[("max-depth", "1"), ("trigger", "none")]);
+    for _ in 0..2 {
+        fail(&mut net, Some("g"));
+    }
+    net.define("in", &[("trigger", "none")]);
+    net.at[B].put("in", "later");
+    net.wait(handle.homes().move_queue(name("in"), to(A)))
+        .unwrap();
+    net.run(20);
+    assert_eq!(net.at[A].depth("in"), 0);
+    net.at[B].define("to.a", &[("max-depth", "10"), ("trigger", "first")]);
+    net.until(|net| net.at[A].depth("in") == 1);
+    assert_eq!(net.at[A].depth("q"), 2);
+}
