@@ -46,7 +46,7 @@ pub(crate) struct Discard {
 
 impl Discard {
     /// Returns the memory that the message occupies, in bytes.
-    fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let body = match &self.message.body {
             Body::Whole(bytes) => bytes.len() as u64,
             Body::Stored { .. } => 0,
@@ -83,6 +83,16 @@ impl DeclaredQueues {
             self.has_backlog.store(false, Ordering::SeqCst);
         }
         next
+    }
+
+    /// Adds messages whose discard has failed before to the front of the backlog.
+    pub(crate) fn retry_discards(&self, discards: Vec<Discard>) {
+        let mut backlog = self.backlog.lock();
+        for discard in discards.into_iter().rev() {
+            backlog.bytes += discard.bytes();
+            backlog.discards.push_front(discard);
+            self.has_backlog.store(true, Ordering::SeqCst);
+        }
     }
 
     /// Removes and returns all messages of `queue` that are waiting to be discarded.

@@ -1,18 +1,17 @@
 //! Commits the removal of messages that expired or were pushed out of a declared queue. A message
 //! and its dead letters change places in one unit of work, so a crash loses neither.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use oncue_core::code::Code;
 use oncue_core::declared::DeathReason;
-use oncue_core::message::Sequence;
-use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
+use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{Commit, CommitError};
 
+use super::postponed::{Claim, Postponed};
 use crate::queues::declared::{Discard, Reservations};
 use crate::queues::pending::{HeldBy, settlement};
 use crate::queues::{ManagerState, Settler};
@@ -28,8 +27,8 @@ const UNIT_BYTES: u64 = 4 << 20;
 /// The maximum number of pending commits that discard expired or excess messages.
 const MAX_UNITS: usize = 4;
 
-/// The delay before messages return to their queue after a failed attempt to discard them, in
-/// milliseconds. Without it, the attempt would be repeated in a busy loop.
+/// The delay after a failed attempt to discard a message, in milliseconds. Without it, the attempt
+/// would be repeated in a busy loop.
 const RETRY_DELAY: Millis = 1_000;
 
 /// The time for which new dead letters are written to disk after the store reports that it is full,
@@ -38,16 +37,10 @@ const SPILL_PERIOD: Millis = 10_000;
 
 struct Submitted {
     commit: Commit,
-    held: HeldBy,
+    claims: Vec<Claim>,
     reservations: Reservations,
     /// The number of expired messages in the unit of work.
     expired: u64,
-}
-
-/// The messages of one queue that are waiting for another attempt to discard them.
-struct Postponed {
-    until: Timestamp,
-    held: Vec<(OwnerId, Sequence)>,
 }
 
 /// Tracks the removal of messages that expired or exceeded a client-declared queue's length limit,
@@ -55,9 +48,7 @@ struct Postponed {
 #[derive(Default)]
 pub(super) struct Discarding {
     submitted: Vec<Submitted>,
-    /// The queues whose messages cannot be discarded for now. A queue's later messages join the
-    /// earlier ones, and all return to the queue together, which keeps the dead letters in order.
-    postponed: BTreeMap<QueueName, Postponed>,
+    postponed: Postponed,
     /// The messages that could not be read, which must not hold up their queue. Each stays locked
     /// until its timestamp, and then returns to its queue.
     unreadable: VecDeque<(Timestamp, HeldBy)>,
@@ -71,25 +62,22 @@ impl Discarding {
 
     pub(super) fn next_turn(&self) -> Option<Timestamp> {
         let unreadable = self.unreadable.front().map(|(time, _)| *time);
-        let postponed = self.postponed.values().map(|it| it.until);
-        postponed.chain(unreadable).min()
+        // The end of a pending commit wakes the scheduler.
+        let postponed = self.postponed.next_retry().filter(|_| self.is_idle());
+        postponed.into_iter().chain(unreadable).min()
     }
 
     pub(super) fn advance(&mut self, shared: &ManagerState, now: Timestamp) {
         while let Some((_, (owner, places))) = self.unreadable.pop_front_if(|it| it.0 <= now) {
             shared.store.release(owner, &places);
         }
-        for (queue, postponed) in self.postponed.extract_if(.., |_, it| it.until <= now) {
-            let later = shared.declared.withdraw_discards(&queue).into_iter();
-            let later = later.map(|it| (it.owner, it.message.header.id.sequence));
-            for (owner, sequence) in postponed.held.into_iter().chain(later) {
-                shared.store.release(owner, &[(queue.clone(), sequence)]);
-            }
-        }
         if self.spills_until.take_if(|until| *until <= now).is_some() {
             shared.declared.spills.store(false, Ordering::Relaxed);
         }
         self.poll(shared, now);
+        if self.submitted.len() < MAX_UNITS {
+            self.postponed.retry(shared, now);
+        }
         let has_backlog = &shared.declared.has_backlog;
         while self.submitted.len() < MAX_UNITS && has_backlog.load(Ordering::SeqCst) {
             self.submit(shared, now);
@@ -113,8 +101,8 @@ impl Discarding {
                         shared.declared.spills.store(true, Ordering::Relaxed);
                         self.spills_until = Some(now.after(SPILL_PERIOD));
                     }
-                    for (queue, sequence) in std::mem::take(&mut it.held.1) {
-                        postpone(&mut self.postponed, queue, (it.held.0, sequence), now);
+                    for claim in it.claims.drain(..) {
+                        self.postponed.add(claim, now.after(RETRY_DELAY));
                     }
                 }
             }
@@ -132,7 +120,7 @@ impl Discarding {
         let owner = first.owner;
         let mut unit = settlement(owner, Vec::new());
         let (mut reservations, mut bytes) = (Reservations::default(), 0);
-        let (mut next, mut expired) = (Some(first), 0);
+        let (mut next, mut expired, mut claims) = (Some(first), 0, Vec::new());
         while let Some(discard) = next {
             let Discard { queue, message, .. } = &discard;
             let (sequence, before) = (message.header.id.sequence, unit.puts.len());
@@ -146,6 +134,7 @@ impl Discarding {
                     shared.remember(&queue.name, message, &disposition, Settler::Timer);
                 }
                 queue.settled([sequence]);
+                claims.push(Claim::from(&discard));
                 unit.settles.push(Settle {
                     queue: queue.name.clone(),
                     sequence,
@@ -159,12 +148,8 @@ impl Discarding {
                 .declared
                 .next_discard(|it| has_room && bytes < UNIT_BYTES && it.owner == owner);
         }
-        let places = unit
-            .settles
-            .iter()
-            .map(|it| (it.queue.clone(), it.sequence));
         self.submitted.push(Submitted {
-            held: (owner, places.collect()),
+            claims,
             commit: shared.store.commit(unit),
             reservations,
             expired,
@@ -180,42 +165,24 @@ impl Discarding {
         (unit, reservations): (&mut Unit, &mut Reservations),
         now: Timestamp,
     ) -> Option<Disposition> {
-        let (queue, id) = (&discard.queue.name, discard.message.header.id);
-        if !self.postponed.contains_key(queue) {
-            let (message, reason) = (&discard.message, discard.reason);
-            if let Some(kept) = shared.keep_restored(queue, message, reason) {
-                return Some(kept);
-            }
-            let Err(error) = shared.discard(&discard.queue, message, reason, unit, reservations)
-            else {
-                return Some(Disposition::Remove);
-            };
-            tracing::warn!(%queue, %id, %error, "a message cannot be dead-lettered yet");
-            if error.code != Code::QueueMoving {
-                let held = (discard.owner, vec![(queue.clone(), id.sequence)]);
-                self.unreadable.push_back((now.after(RETRY_DELAY), held));
-                return None;
-            }
+        if self.postponed.add_if_behind(discard) {
+            return None;
         }
-        postpone(
-            &mut self.postponed,
-            queue.clone(),
-            (discard.owner, id.sequence),
-            now,
-        );
+        let (queue, message, reason) = (&discard.queue, &discard.message, discard.reason);
+        if let Some(kept) = shared.keep_restored(&queue.name, message, reason) {
+            return Some(kept);
+        }
+        let Err(error) = shared.discard(queue, message, reason, unit, reservations) else {
+            return Some(Disposition::Remove);
+        };
+        let (queue, id, until) = (&queue.name, message.header.id, now.after(RETRY_DELAY));
+        tracing::warn!(%queue, %id, %error, "a message cannot be dead-lettered yet");
+        if error.code == Code::QueueMoving {
+            self.postponed.add(discard.into(), until);
+        } else {
+            let held = (discard.owner, vec![(queue.clone(), id.sequence)]);
+            self.unreadable.push_back((until, held));
+        }
         None
     }
-}
-
-fn postpone(
-    postponed: &mut BTreeMap<QueueName, Postponed>,
-    queue: QueueName,
-    held: (OwnerId, Sequence),
-    now: Timestamp,
-) {
-    let new = || Postponed {
-        until: now.after(RETRY_DELAY),
-        held: Vec::new(),
-    };
-    postponed.entry(queue).or_insert_with(new).held.push(held);
 }

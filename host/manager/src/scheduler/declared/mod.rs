@@ -8,6 +8,7 @@ pub(super) mod conflicts;
 mod creation;
 mod deletion;
 mod discarding;
+mod postponed;
 pub(super) mod repair;
 pub(super) mod warnings;
 

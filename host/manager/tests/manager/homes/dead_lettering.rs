@@ -1,9 +1,11 @@
-//! Expired messages keep their order while the queue that they are dead-lettered to moves.
+//! Discarded messages keep their order while the queue that they are dead-lettered to moves.
 
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::home::MovePhase;
+use oncue_manager::api::GetRequest;
 
 use super::{A, B, Net, to};
+use crate::values::name;
 
 #[test]
 fn messages_that_expire_during_the_switch_are_dead_lettered_in_order() {
@@ -26,4 +28,38 @@ fn messages_that_expire_during_the_switch_are_dead_lettered_in_order() {
     }
     net.until(|net| net.at[B].depth("q") == 60);
     assert_eq!(net.at[B].bodies("q"), bodies);
+}
+
+#[test]
+fn messages_that_overflow_during_the_switch_are_not_delivered() {
+    let mut net = Net::new();
+    let arguments = [
+        ("x-max-length", Integer(2)),
+        ("x-dead-letter-exchange", Text("")),
+        ("x-dead-letter-routing-key", Text("q")),
+    ];
+    crate::declared::declare(&mut net.at[A], "short", &arguments);
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.phase(A) == Some(MovePhase::Switching));
+    let bodies = Vec::from_iter((0..600).map(|number| number.to_string()));
+    for body in &bodies {
+        net.at[A].put("short", body);
+    }
+    net.at[A].advance(100);
+    let handle = net.at[A].handle.clone();
+    for expected in [2, 0] {
+        let request = GetRequest {
+            queue: name("short"),
+            wait: 0,
+            max: 10,
+            lease: 600_000,
+            id: None,
+            correlation_id: None,
+        };
+        let leased = net.at[A].ask(handle.leases().get(request)).unwrap();
+        assert_eq!(leased.len(), expected);
+        net.at[A].advance(1_500);
+    }
+    net.until(|net| net.at[B].depth("q") == 598);
+    assert_eq!(net.at[B].bodies("q"), bodies[..598]);
 }
