@@ -67,6 +67,12 @@ impl Homes {
     pub(crate) fn holds_puts(&self, queue: &QueueName) -> bool {
         self.move_of(queue).is_some_and(|it| it.phase.holds_puts())
     }
+
+    /// Returns whether the move of any queue is blocking puts.
+    pub(crate) fn holds_any_puts(&self) -> bool {
+        let moves = self.moves.read();
+        moves.values().any(|it| it.record.phase.holds_puts())
+    }
 }
 
 #[cold]

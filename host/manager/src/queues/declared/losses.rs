@@ -71,8 +71,8 @@ impl Loss {
                  letters"
             }
             Self::Unsaved => {
-                "a consumer rejected the message while the queue was being deleted, \
-                and the store could not save it as a dead letter"
+                "the message was rejected or exceeded the length limit while the queue was being \
+                 deleted, and the store could not save it as a dead letter"
             }
             Self::Redriven => {
                 "the message was redriven to the queue, and newer messages then pushed it out at \

@@ -16,7 +16,7 @@ use oncue_store::{Browse, Commit, MessageState, Select, Take};
 
 use super::{RECHECK, has_unsettled_claims};
 use crate::contract::command::{Answer, Command};
-use crate::contract::declared::DeclaredCommand;
+use crate::contract::declared::{DeclaredCommand, Loss};
 use crate::contract::error::ApiError;
 use crate::queues::damage::check_complete;
 use crate::queues::declared::DeletionCause;
@@ -287,7 +287,12 @@ impl Deletion {
         if depth < previous {
             self.progressed = now;
         }
-        if now.since(self.progressed) >= OVERFLOW_TIMEOUT {
+        // A dead-letter destination that is moving accepts the messages later, so they are kept.
+        if now.since(self.progressed) >= OVERFLOW_TIMEOUT && !cx.shared.homes.holds_any_puts() {
+            if cx.shared.store.status().stopped.is_some() {
+                let losses = &cx.shared.declared.losses;
+                losses.note(&queue.name, Loss::Unsaved, now);
+            }
             tracing::warn!(queue = %queue.name, messages = depth,
                 "a queue's deletion has stopped waiting for the messages beyond its length limit \
                  to be dead-lettered, because that has stalled. Those messages are deleted with \
@@ -338,8 +343,8 @@ impl Deletion {
         if stalled >= CLIENT_TIMEOUT {
             let text = format!(
                 "queue \"{queue}\" will be deleted once its messages are released. A task is using \
-                 them, or their database commit is in doubt. The deletion continues in the \
-                 background",
+                 them, their database commit is in doubt, or their dead-letter destination is \
+                 moving. The deletion continues in the background",
                 queue = self.queue.name
             );
             self.reply(Err(ApiError::new(Code::QueueInUse, text)));

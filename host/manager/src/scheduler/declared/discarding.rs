@@ -49,9 +49,10 @@ struct Submitted {
 pub(super) struct Discarding {
     submitted: Vec<Submitted>,
     postponed: Postponed,
-    /// The messages that could not be read, which must not hold up their queue. Each stays locked
-    /// until its timestamp, and then returns to its queue.
-    unreadable: VecDeque<(Timestamp, HeldBy)>,
+    /// The messages that must not hold up their queue, because they cannot be read or because
+    /// deleting the queue may be the only way to free space. Each returns to its queue at its
+    /// timestamp.
+    returning: VecDeque<(Timestamp, HeldBy)>,
     spills_until: Option<Timestamp>,
 }
 
@@ -61,14 +62,14 @@ impl Discarding {
     }
 
     pub(super) fn next_turn(&self) -> Option<Timestamp> {
-        let unreadable = self.unreadable.front().map(|(time, _)| *time);
+        let returning = self.returning.front().map(|(time, _)| *time);
         // The end of a pending commit wakes the scheduler.
         let postponed = self.postponed.next_retry().filter(|_| self.is_idle());
-        postponed.into_iter().chain(unreadable).min()
+        postponed.into_iter().chain(returning).min()
     }
 
     pub(super) fn advance(&mut self, shared: &ManagerState, now: Timestamp) {
-        while let Some((_, (owner, places))) = self.unreadable.pop_front_if(|it| it.0 <= now) {
+        while let Some((_, (owner, places))) = self.returning.pop_front_if(|it| it.0 <= now) {
             shared.store.release(owner, &places);
         }
         if self.spills_until.take_if(|until| *until <= now).is_some() {
@@ -102,7 +103,11 @@ impl Discarding {
                         self.spills_until = Some(now.after(SPILL_PERIOD));
                     }
                     for claim in it.claims.drain(..) {
-                        self.postponed.add(claim, now.after(RETRY_DELAY));
+                        let until = now.after(RETRY_DELAY);
+                        match claim.is_on_deleted_queue() {
+                            true => self.returning.push_back((until, claim.into_held())),
+                            false => self.postponed.add(claim, until),
+                        }
                     }
                 }
             }
@@ -180,8 +185,8 @@ impl Discarding {
         if error.code == Code::QueueMoving {
             self.postponed.add(discard.into(), until);
         } else {
-            let held = (discard.owner, vec![(queue.clone(), id.sequence)]);
-            self.unreadable.push_back((until, held));
+            let held = Claim::from(discard).into_held();
+            self.returning.push_back((until, held));
         }
         None
     }

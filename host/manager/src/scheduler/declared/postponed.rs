@@ -13,6 +13,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
 use crate::queues::declared::Discard;
+use crate::queues::pending::HeldBy;
 use crate::queues::{ManagerState, QueueState};
 
 /// The maximum number of a queue's messages to read for one new attempt.
@@ -27,6 +28,19 @@ pub(super) struct Claim {
     owner: OwnerId,
     id: MessageId,
     reason: DeathReason,
+}
+
+impl Claim {
+    pub(super) fn is_on_deleted_queue(&self) -> bool {
+        self.queue.is_deleting()
+    }
+
+    pub(super) fn into_held(self) -> HeldBy {
+        (
+            self.owner,
+            vec![(self.queue.name.clone(), self.id.sequence)],
+        )
+    }
 }
 
 impl From<&Discard> for Claim {

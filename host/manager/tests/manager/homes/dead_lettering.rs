@@ -1,8 +1,11 @@
 //! Discarded messages keep their order while the queue that they are dead-lettered to moves.
 
+use std::task::{Context, Waker};
+
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::home::MovePhase;
 use oncue_manager::api::GetRequest;
+use oncue_manager::contract::declared::{Connection, DeleteIf};
 
 use super::{A, B, Net, to};
 use crate::values::name;
@@ -30,8 +33,8 @@ fn messages_that_expire_during_the_switch_are_dead_lettered_in_order() {
     assert_eq!(net.at[B].bodies("q"), bodies);
 }
 
-#[test]
-fn messages_that_overflow_during_the_switch_are_not_delivered() {
+/// Returns managers whose queue `short` has pushed out messages while `q` is in its switch.
+fn overflowing() -> (Net, Vec<String>) {
     let mut net = Net::new();
     let arguments = [
         ("x-max-length", Integer(2)),
@@ -46,6 +49,12 @@ fn messages_that_overflow_during_the_switch_are_not_delivered() {
         net.at[A].put("short", body);
     }
     net.at[A].advance(100);
+    (net, bodies)
+}
+
+#[test]
+fn messages_that_overflow_during_the_switch_are_not_delivered() {
+    let (mut net, bodies) = overflowing();
     let handle = net.at[A].handle.clone();
     for expected in [2, 0] {
         let request = GetRequest {
@@ -59,6 +68,24 @@ fn messages_that_overflow_during_the_switch_are_not_delivered() {
         let leased = net.at[A].ask(handle.leases().get(request)).unwrap();
         assert_eq!(leased.len(), expected);
         net.at[A].advance(1_500);
+    }
+    net.until(|net| net.at[B].depth("q") == 598);
+    assert_eq!(net.at[B].bodies("q"), bodies[..598]);
+}
+
+#[test]
+fn a_deletion_waits_until_the_overflow_has_reached_its_moving_destination() {
+    let (mut net, bodies) = overflowing();
+    let handle = net.at[A].handle.clone();
+    let (short, by) = (name("short"), Connection::default());
+    let deletion = handle.declared().delete(&short, DeleteIf::default(), &by);
+    let mut deletion = Box::pin(deletion);
+    for _ in 0..40 {
+        let mut context = Context::from_waker(Waker::noop());
+        if deletion.as_mut().poll(&mut context).is_ready() {
+            break;
+        }
+        net.at[A].advance(1_000);
     }
     net.until(|net| net.at[B].depth("q") == 598);
     assert_eq!(net.at[B].bodies("q"), bodies[..598]);
