@@ -49,6 +49,8 @@ def is_integer(element: Any) -> bool:
         return False
     if _has_type(element, types.Boolean) or isinstance(element, expression.Cast):
         return True
+    if isinstance(element, expression.BindParameter):
+        return not _has_type(element, types.NullType)
     if isinstance(element, expression.ColumnClause):
         return _is_integer_column(element)
     if isinstance(element, expression.ScalarSelect):

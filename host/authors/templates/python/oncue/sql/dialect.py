@@ -102,7 +102,8 @@ def _would_change(value: object, mark: str, cast: str) -> bool:
 
 def _truncated_quotient(dividend: str, divisor: str) -> str:
     """Returns SQL that divides numbers of any type exactly, and truncates as integers do."""
-    return f"DIV(({dividend})::NUMERIC, ({divisor})::NUMERIC)::BIGINT"
+    # A direct cast to NUMERIC would keep only 6 digits of a real, and 15 of a double.
+    return f"DIV(({dividend})::TEXT::NUMERIC, ({divisor})::TEXT::NUMERIC)::BIGINT"
 
 
 def _without_domain(kind: Any) -> Any:
@@ -111,7 +112,12 @@ def _without_domain(kind: Any) -> Any:
     base_type = element = getattr(kind, "item_type", kind)
     while isinstance(base_type, DOMAIN):
         base_type = base_type.data_type
-    if base_type is element or not getattr(base_type, "length", None):
+    if base_type is element or isinstance(base_type, types.Enum):
+        return kind
+    # Without a length, CHAR means CHAR(1).
+    if isinstance(base_type, (types.CHAR, types.NCHAR)):
+        base_type = types.Text()
+    elif not getattr(base_type, "length", None):
         return kind
     return base_type if element is kind else ARRAY(base_type)
 
