@@ -102,6 +102,10 @@ pub struct Move {
     /// The number of message batches that this queue manager has committed during the move.
     pub parts: u64,
     pub messages: u64,
+    /// Whether the destination must refuse failed messages that later failures could overtake. It
+    /// is false if the operator has allowed reordering, or if the source runs an earlier release.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_order: bool,
 }
 
 /// Decides when a queue move should stop copying in the background and block puts to finish.
@@ -208,12 +212,9 @@ pub struct Precautions {
     /// The plugin may already have key-value data on the destination queue manager, and that data
     /// may be stale. This flag allows the move anyway.
     pub reuses_state: bool,
-    /// Whether the operator passed `--allow-reorder` to the move command.
+    /// Whether the queue has failed messages with a group, and reordering them is not allowed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub allows_reorder: bool,
-    /// Whether the queue may hold failed messages that have a group, as a backout queue can.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub may_have_grouped_failures: bool,
+    pub has_ordered_failures: bool,
     /// Whether an AMQP client declared the queue on the source queue manager.
     ///
     /// If not, the move is refused when the queue at the destination is AMQP-declared, because that

@@ -8,6 +8,7 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{DOUBTFUL_DIGEST, Unit, UsedKey};
 
+use super::backouts::misordering;
 use super::holds::users_of;
 use super::precautions::{unmet_precautions, would_discard};
 use super::{HomeTable, MAX_MOVES, MoveRow};
@@ -215,6 +216,9 @@ impl Manager {
                 return at_once(HomeAnswer::Refused(out_of_step(queue, &mine, &theirs)));
             }
             MoveStep::Part(shipped, unit) => {
+                if let Some(why) = misordering(&self.cx.catalog, queue, &theirs, &unit) {
+                    return at_once(HomeAnswer::Waits(why));
+                }
                 if !shipped.is_empty() {
                     row.received = Some((mine.other.clone(), self.shared.now()));
                 }

@@ -179,11 +179,7 @@ pub(crate) fn deletion_refusal(shared: &ManagerState, entry: &QueueEntry) -> Opt
 }
 
 /// Returns whether the transmission queue `transmission` may hold a message for `queue`.
-pub(super) fn may_carry(
-    shared: &ManagerState,
-    transmission: &QueueName,
-    queue: &QueueName,
-) -> bool {
+fn may_carry(shared: &ManagerState, transmission: &QueueName, queue: &QueueName) -> bool {
     let depth = shared.depth(transmission);
     let store = &shared.store;
     let first = store.earliest(transmission, LOOKED_THROUGH, BATCH_BYTES);

@@ -68,9 +68,8 @@ impl Manager {
             None if home == order.to => return Ok(at_once(None)),
             _ if home != own => return Err(elsewhere(queue, &home)),
             Some(it) if it.other == order.to && it.phase != MovePhase::Cancelling => {
-                match row.settings.as_mut().filter(|it| !it.leaves_state) {
-                    Some(settings) if order.leave_state => settings.leaves_state = true,
-                    _ => return Ok(at_once(None)),
+                if !relax(it, row.settings.as_mut(), &order) {
+                    return Ok(at_once(None));
                 }
             }
             Some(it) if order.to == own && it.phase != MovePhase::Opening => {
@@ -97,6 +96,7 @@ impl Manager {
                     phase: MovePhase::Copying,
                     parts: 0,
                     messages: 0,
+                    keeps_order: !order.allow_reorder,
                 });
             }
         }
@@ -136,6 +136,15 @@ impl Manager {
             written.inspect_err(|_| manager.shared.store.release(owner, &held))
         }))
     }
+}
+
+/// Applies the options of a repeated command to the move `record`. Returns whether any is new.
+fn relax(record: &mut Move, settings: Option<&mut MoveSettings>, order: &MoveOrder) -> bool {
+    let mut is_new = order.allow_reorder && std::mem::take(&mut record.keeps_order);
+    if let Some(settings) = settings.filter(|it| order.leave_state && !it.leaves_state) {
+        (settings.leaves_state, is_new) = (true, true);
+    }
+    is_new
 }
 
 /// Fails if cancelling the move `record` would send messages back, because they would arrive behind

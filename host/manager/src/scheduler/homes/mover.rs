@@ -302,7 +302,11 @@ impl Mover {
             HomeAnswer::Waits(why) => {
                 // A destination that has restarted asks for the keys again in this way.
                 self.checks_store |= record.phase == MovePhase::Opening;
-                Err(MoveDelay::Wait(why))
+                // A part may wait for an operator, so puts must not stay blocked.
+                match record.phase {
+                    MovePhase::Switching => Err(MoveDelay::Fault(why)),
+                    _ => Err(MoveDelay::Wait(why)),
+                }
             }
             // A destination that disagrees about the move may have lost the earlier parts.
             HomeAnswer::Refused(why) => {

@@ -14,7 +14,7 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::gate::Control;
 use oncue_store::StoreError;
 
-use super::backouts::{may_have_grouped_failures, overtaking_backouts};
+use super::backouts::{has_grouped_failures, overtaking_backouts};
 use crate::contract::home::MoveOrder;
 use crate::contract::plugin::{PINNED, PluginState};
 use crate::queues::ManagerState;
@@ -172,7 +172,9 @@ pub(super) fn unmet_precautions(
         })
         .collect();
     unmet.extend(missing_routes(catalog, entry, from, wanted));
-    unmet.extend(overtaking_backouts(catalog, &entry.name, from, wanted));
+    if wanted.has_ordered_failures {
+        unmet.extend(overtaking_backouts(catalog, &entry.name));
+    }
     let serving = catalog.handler_of(entry);
     if let Some(digest) = &wanted.version
         && serving.is_none_or(|it| it.digest != *digest)
@@ -214,8 +216,8 @@ pub(super) fn describe(
         safeguards: safeguards_of(catalog, targets, entry),
         version: held_version(catalog, entry),
         reuses_state: order.reuse_state,
-        allows_reorder: order.allow_reorder,
-        may_have_grouped_failures: may_have_grouped_failures(&catalog.shared, &entry.name)?,
+        has_ordered_failures: !order.allow_reorder
+            && has_grouped_failures(&catalog.shared, &entry.name)?,
         is_declared: is_declared(&catalog.shared, &entry.name),
         attributes: attribute_values(&effective_attributes(targets, entry)),
         process: process_of(catalog, entry)

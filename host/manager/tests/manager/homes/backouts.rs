@@ -47,12 +47,35 @@ fn a_backout_queue_without_groups_moves() {
 }
 
 #[test]
-fn a_backout_queue_does_not_move_while_failures_are_on_their_way_to_it() {
+fn a_move_halts_at_a_grouped_failure_that_arrives_after_it_began() {
     let mut net = with_failing_queue();
     net.cut = Some((B, A));
     fail(&mut net, Some("g"));
     net.until(|net| net.at[B].depth("to.a") == 1);
-    refused(net.order(A, to(B)), "--allow-reorder");
+    net.order(A, to(B)).unwrap();
+    net.run(1);
+    net.cut = None;
+    net.run(30);
+    assert!(net.home(A).sentence.contains("--allow-reorder"));
+    net.at[A].put("q", "puts are not blocked");
+    net.order(A, cancel(B)).unwrap();
+    net.finish();
+    assert_eq!(net.at[B].depth("q"), 2);
+}
+
+#[test]
+fn a_queue_waits_for_the_move_of_its_backout_queue() {
+    let mut net = Net::new();
+    net.define("in", &[("home", "a"), ("backout-queue", "q")]);
+    net.at[A].put("q", "m");
+    net.get(A).unwrap();
+    net.order(A, to(B)).unwrap();
+    let handle = net.at[A].handle.clone();
+    let moved = net.wait(handle.homes().move_queue(name("in"), to(B)));
+    moved.unwrap();
+    net.run(10);
+    let view = handle.homes().get(&name("in")).unwrap();
+    assert!(view.sentence.contains("its backout queue"), "{view:?}");
 }
 
 #[test]
