@@ -142,6 +142,17 @@ impl HomeTable {
         }
     }
 
+    /// Marks the keys in `unit` as doubtful if a repair or a restart may have lost their messages.
+    fn with_doubts(&self, queue: &QueueName, unit: Box<Unit>, was_repaired: bool) -> Box<Unit> {
+        if was_repaired {
+            with_doubtful_keys(unit, |_| true)
+        } else if self.restarted.may_have_dropped_messages(queue) {
+            with_doubtful_keys(unit, |used| !used.is_durable)
+        } else {
+            unit
+        }
+    }
+
     fn flushed(
         &mut self,
         shared: &ManagerState,
@@ -228,11 +239,7 @@ impl Manager {
                 (row.current, row.last) = (Some(mine), shipped);
             }
             MoveStep::Flush => return self.flush(queue, row, mine, now),
-            MoveStep::Keys(unit) if was_repaired => work = with_doubtful_keys(unit, |_| true),
-            MoveStep::Keys(unit) if self.homes.restarted.may_have_dropped_messages(queue) => {
-                work = with_doubtful_keys(unit, |used| !used.is_durable);
-            }
-            MoveStep::Keys(unit) => work = unit,
+            MoveStep::Keys(unit) => work = self.homes.with_doubts(queue, unit, was_repaired),
             MoveStep::Open => {
                 row = row.opened();
                 home = ManagerName::new(&self.shared.name).ok();
