@@ -86,6 +86,10 @@ pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Op
         if let Some((misread, read_as)) = narrowed(value, type_oid, usage) {
             let advice = match read_as {
                 "interval" => format!("give it a unit, as in ${number} * interval '1 second'"),
+                // In `coalesce` or `CASE`, an integer or a `numeric` would become a `real` too.
+                "real" if usage().0.position == Position::Other && !usage().0.is_reused() => {
+                    format!("write ${number}::float8{}", array_suffix(value))
+                }
                 _ => advice(value, misread, number, usage().0.is_reused()),
             };
             let message = format!(
@@ -167,13 +171,17 @@ fn changes_other_operands<'a>(
     }
 }
 
-/// Returns the fix for the parameter `number`, whose `value` has the scalar `misread`.
-fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> String {
-    let suffix = match value {
+fn array_suffix(value: &Value) -> &'static str {
+    match value {
         Value::Single(Scalar::Text(text)) if text.starts_with('{') => "[]",
         Value::Single(_) => "",
         Value::Array(_) => "[]",
-    };
+    }
+}
+
+/// Returns the fix for the parameter `number`, whose `value` has the scalar `misread`.
+fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> String {
+    let suffix = array_suffix(value);
     let cast = match misread {
         Scalar::Text(text) if elements(text).any(is_timestamp) => "timestamptz",
         other => sql_type(other).unwrap_or("numeric"),
