@@ -69,8 +69,9 @@ pub(super) fn overtaking_backouts(catalog: &Catalog, queue: &QueueName) -> Optio
     })?;
     Some(format!(
         "the queue has failed messages with a group, which later failures of queue \"{origin}\" \
-         could overtake at the destination. Cancel the move if it has begun, and redrive or drain \
-         them. If their order does not matter, repeat the command with --allow-reorder",
+         could overtake at the destination. Redrive or drain them first. If the move has begun, \
+         cancel it with --allow-reorder, which reorders only the messages that have moved. If \
+         their order does not matter, repeat the command with --allow-reorder",
         origin = origin.name
     ))
 }
