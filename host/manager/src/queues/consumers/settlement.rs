@@ -219,8 +219,8 @@ impl Settlement {
                     commit = self.commit_next();
                     continue;
                 }
-                if matches!(code, Some(Code::StoreFull | Code::StoreBusy))
-                    && self.has_puts
+                let lacks_room = matches!(code, Some(Code::StoreFull | Code::StoreBusy));
+                if ((lacks_room && self.has_puts) || code == Some(Code::QueueMoving))
                     && let Some(unit) = self.rescue_unit()
                 {
                     commit = Ok(self.shared.store.commit(unit));

@@ -173,9 +173,10 @@ pub(super) fn decide(
 pub(super) fn keep_rejected(shared: &ManagerState, held: &Held) -> Disposition {
     let (queue, reason) = (held.queue().clone(), DeadLetterReason::Undeliverable);
     let detail = format!(
-        "a consumer rejected the message, but the store had no room to send it to the dead-letter \
-         exchange. It was saved here because queue \"{queue}\" was about to be deleted. Free \
-         space, declare the queue again, and redrive the message"
+        "a consumer rejected the message, but it could not be sent to the dead-letter exchange, \
+         because the store had no room or a destination was moving. It was saved here because \
+         queue \"{queue}\" was about to be deleted. Declare the queue again, and redrive the \
+         message"
     );
     Disposition::Move {
         to: QueueName::dead_letter(),

@@ -47,7 +47,13 @@ impl Settlement {
                 .submitted
                 .iter()
                 .any(|it| it.0.subscribers.queue.is_deleting());
-        if !must_finish && self.must_give_up(has_puts) {
+        // The client would never learn that its acknowledgements or rejections were undone. Puts
+        // that wait for room give up, because their queues may have to be drained first.
+        let outlives_receiver = match refusal {
+            Some(Code::QueueMoving) => !publishes,
+            _ => !has_puts && self.submitted.iter().any(|it| it.1 == Verdict::Ack),
+        };
+        if !must_finish && self.must_give_up(outlives_receiver) {
             return false;
         }
         if refusal == Some(Code::StoreFull) && !has_puts {
@@ -77,7 +83,7 @@ impl Settlement {
     /// their own queue may be about to be deleted. Returns `None` if there are none.
     ///
     /// Call this when the store is too full or too busy to copy the messages to their dead-letter
-    /// exchange.
+    /// exchange, or when a destination is moving.
     #[cold]
     pub(super) fn rescue_unit(&mut self) -> Option<Unit> {
         // Such messages are normally requeued, but they would then be deleted along with their
@@ -89,13 +95,7 @@ impl Settlement {
         let mut settles = Vec::new();
         for (held, verdict) in std::mem::take(&mut self.waiting) {
             let queue = &held.subscribers.queue;
-            // A receiver can close before the deletion of its queues begins.
-            let is_ending = queue.is_deleting()
-                || (self.mailbox.is_closed()
-                    && queue
-                        .declaration()
-                        .is_some_and(|it| it.auto_delete || it.exclusive));
-            if is_ending && owes_dead_letter(&held, verdict) && settles.len() < UNIT_MESSAGES {
+            if self.would_lose(&held, verdict) && settles.len() < UNIT_MESSAGES {
                 let disposition = keep_rejected(&self.shared, &held);
                 settles.push(Settle {
                     queue: queue.name.clone(),
@@ -114,6 +114,16 @@ impl Settlement {
         })
     }
 
+    /// Returns whether `held` must become a dead letter, but would be deleted with its queue if it
+    /// returned there.
+    fn would_lose(&self, held: &Held, verdict: Verdict) -> bool {
+        let queue = &held.subscribers.queue;
+        // A receiver can close before the deletion of its queues begins.
+        let is_temporary = (queue.declaration()).is_some_and(|it| it.auto_delete || it.exclusive);
+        let is_ending = queue.is_deleting() || (self.mailbox.is_closed() && is_temporary);
+        is_ending && verdict == Verdict::Reject && queue.has_dead_letter_exchange()
+    }
+
     /// Raises the `messages-dropped` alarm for rejected messages that could not be dead-lettered
     /// and whose queue is being deleted.
     #[cold]
@@ -122,7 +132,7 @@ impl Settlement {
         // them.
         let submitted = self.submitted.iter().map(|it| (&it.0, it.1));
         for (held, verdict) in submitted.chain(self.waiting.iter().map(|it| (&it.0, it.1))) {
-            if owes_dead_letter(held, verdict) && held.subscribers.queue.is_deleting() {
+            if self.would_lose(held, verdict) {
                 let losses = &self.shared.declared.losses;
                 losses.note(held.queue(), Loss::Unsaved, self.shared.now());
             }
@@ -131,10 +141,7 @@ impl Settlement {
 
     /// Returns whether to stop retrying a failed commit, because the host is shutting down, an
     /// affected queue is being deleted or moved, or the client has gone.
-    fn must_give_up(&self, has_puts: bool) -> bool {
-        // A commit with acknowledgements and no puts is retried even after the client has gone. The
-        // client would never learn that its acknowledgements were lost.
-        let outlives_receiver = !has_puts && self.submitted.iter().any(|it| it.1 == Verdict::Ack);
+    fn must_give_up(&self, outlives_receiver: bool) -> bool {
         let is_wanted = |held: &Held| {
             held.subscribers.queue.is_deleting() || self.shared.check_no_move(held.queue()).is_err()
         };
@@ -156,8 +163,4 @@ impl Settlement {
             held.subscribers.state.lock().resumes_at = resumes_at;
         }
     }
-}
-
-fn owes_dead_letter(held: &Held, verdict: Verdict) -> bool {
-    verdict == Verdict::Reject && held.subscribers.queue.has_dead_letter_exchange()
 }
