@@ -158,7 +158,7 @@ impl Messages<'_> {
             removed: 0,
             damaged: 0,
         };
-        self.shared.claim_overflow(&state).await;
+        self.shared.claim_overflow(&state).await?;
         match clear.run().await {
             Ok(()) => Ok(clear.removed),
             Err(error) => Err(interrupted(error, queue, clear.removed)),

@@ -55,6 +55,19 @@ impl Discard {
     }
 }
 
+impl QueueState {
+    /// Notes that a grouped message from the backlog has been removed or has returned to the queue.
+    pub(crate) fn end_grouped_discard(&self) {
+        if let Some(declared) = &self.declared {
+            declared.grouped_discards.fetch_sub(1, Ordering::SeqCst);
+        }
+    }
+
+    pub(super) fn has_grouped_discards(&self) -> bool {
+        (self.declared.as_ref()).is_some_and(|it| it.grouped_discards.load(Ordering::SeqCst) > 0)
+    }
+}
+
 /// The messages that have been taken from their queues and are waiting for the scheduler to discard
 /// them, oldest first.
 #[derive(Debug, Default)]
@@ -67,6 +80,11 @@ impl DeclaredQueues {
     pub(crate) fn add_to_backlog(&self, discards: impl IntoIterator<Item = Discard>) {
         let mut backlog = self.backlog.lock();
         for discard in discards {
+            if let (Some(declared), Some(_)) =
+                (&discard.queue.declared, &discard.message.header.group)
+            {
+                declared.grouped_discards.fetch_add(1, Ordering::SeqCst);
+            }
             backlog.bytes += discard.bytes();
             backlog.discards.push_back(discard);
         }

@@ -72,7 +72,7 @@ impl Loss {
             }
             Self::Unsaved => {
                 "the message was rejected or exceeded the length limit while the queue was being \
-                 deleted, and the store could not save it as a dead letter"
+                 deleted or purged, and the store could not save it as a dead letter"
             }
             Self::Redriven => {
                 "the message was redriven to the queue, and newer messages then pushed it out at \

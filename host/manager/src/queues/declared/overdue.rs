@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use oncue_core::code::Code;
 use oncue_core::declared::DeathReason;
 use oncue_core::message::{Header, Message, Sequence};
 use oncue_core::time::{Millis, Timestamp};
@@ -17,6 +18,8 @@ use oncue_store::{Browse, Due, DueWhat};
 use super::admission::{DELIVERY_TTL, IMMEDIATE_TTL};
 use super::{CLAIM_STEP, Discard};
 use crate::contract::amqp::own_expiry;
+use crate::contract::declared::Loss;
+use crate::contract::error::ApiError;
 use crate::queues::{ManagerState, QueueState};
 
 /// The polling interval while a purge waits for the queue's length limit to be enforced.
@@ -237,12 +240,34 @@ impl ManagerState {
     /// Schedules any messages beyond the queue's length limit for dead-lettering.
     ///
     /// Call this before a purge, which would otherwise destroy those messages.
-    pub(crate) async fn claim_overflow(&self, queue: &Arc<QueueState>) {
+    ///
+    /// # Errors
+    /// `queue-moving` if a move has kept some of them from being dead-lettered.
+    pub(crate) async fn claim_overflow(&self, queue: &Arc<QueueState>) -> Result<(), ApiError> {
+        if !queue.dead_letters_overflow() {
+            return Ok(());
+        }
+        let mut was_blocked = false;
         for _ in 0..MAX_PAUSES {
-            if !queue.dead_letters_overflow() || !self.drop_head(queue) {
-                return;
+            let was_hidden = queue.has_grouped_discards();
+            if !self.drop_head(queue) && !was_hidden && !queue.has_grouped_discards() {
+                return Ok(());
             }
+            was_blocked |= self.homes.holds_any_puts();
             self.clock.sleep(BACKLOG_PAUSE).await;
         }
+        if was_blocked {
+            let text = format!(
+                "nothing was removed from queue \"{queue}\", because messages beyond its length \
+                 limit may be waiting for a dead-letter destination that is moving; try again when \
+                 the move has finished",
+                queue = queue.name
+            );
+            return Err(ApiError::new(Code::QueueMoving, text));
+        }
+        if self.store.status().stopped.is_some() {
+            (self.declared.losses).note(&queue.name, Loss::Unsaved, self.now());
+        }
+        Ok(())
     }
 }

@@ -64,6 +64,8 @@ struct Deletion {
     step: Step,
     /// When the deletion began or last removed a message.
     progressed: Timestamp,
+    /// When the deletion began or last found that a queue move was blocking puts.
+    blocked_by_move: Timestamp,
     /// The queue's last observed depth while its excess messages are being dead-lettered, or `None`
     /// once that is done. A falling depth shows progress.
     ///
@@ -116,6 +118,7 @@ impl Deletions {
             queue,
             step: Step::Check(now),
             progressed: now,
+            blocked_by_move: now,
             cursor: None,
             cause,
             is_automatic: waiter.is_none(),
@@ -288,11 +291,11 @@ impl Deletion {
             self.progressed = now;
         }
         // A dead-letter destination that is moving accepts the messages later, so they are kept.
-        if now.since(self.progressed) >= OVERFLOW_TIMEOUT && !cx.shared.homes.holds_any_puts() {
-            if cx.shared.store.status().stopped.is_some() {
-                let losses = &cx.shared.declared.losses;
-                losses.note(&queue.name, Loss::Unsaved, now);
-            }
+        if cx.shared.homes.holds_any_puts() {
+            self.blocked_by_move = now;
+        }
+        if now.since(self.progressed.max(self.blocked_by_move)) >= OVERFLOW_TIMEOUT {
+            (cx.shared.declared.losses).note(&queue.name, Loss::Unsaved, now);
             tracing::warn!(queue = %queue.name, messages = depth,
                 "a queue's deletion has stopped waiting for the messages beyond its length limit \
                  to be dead-lettered, because that has stalled. Those messages are deleted with \

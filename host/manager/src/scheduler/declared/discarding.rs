@@ -13,7 +13,7 @@ use oncue_store::{Commit, CommitError};
 
 use super::postponed::{Claim, Postponed};
 use crate::queues::declared::{Discard, Reservations};
-use crate::queues::pending::{HeldBy, settlement};
+use crate::queues::pending::settlement;
 use crate::queues::{ManagerState, Settler};
 
 /// The maximum number of expired or overflowing messages to remove in one commit. The same limit
@@ -52,7 +52,7 @@ pub(super) struct Discarding {
     /// The messages that must not hold up their queue, because they cannot be read or because
     /// deleting the queue may be the only way to free space. Each returns to its queue at its
     /// timestamp.
-    returning: VecDeque<(Timestamp, HeldBy)>,
+    returning: VecDeque<(Timestamp, Claim)>,
     spills_until: Option<Timestamp>,
 }
 
@@ -69,8 +69,8 @@ impl Discarding {
     }
 
     pub(super) fn advance(&mut self, shared: &ManagerState, now: Timestamp) {
-        while let Some((_, (owner, places))) = self.returning.pop_front_if(|it| it.0 <= now) {
-            shared.store.release(owner, &places);
+        while let Some((_, claim)) = self.returning.pop_front_if(|it| it.0 <= now) {
+            claim.release(shared);
         }
         if self.spills_until.take_if(|until| *until <= now).is_some() {
             shared.declared.spills.store(false, Ordering::Relaxed);
@@ -93,6 +93,7 @@ impl Discarding {
                 Poll::Ready(Ok(_)) => {
                     shared.count_committed(&mut it.reservations);
                     shared.metrics.expired.add(it.expired);
+                    it.claims.drain(..).for_each(Claim::end);
                 }
                 Poll::Ready(Err(error)) => {
                     tracing::warn!(%error,
@@ -105,7 +106,7 @@ impl Discarding {
                     for claim in it.claims.drain(..) {
                         let until = now.after(RETRY_DELAY);
                         match claim.is_on_deleted_queue() {
-                            true => self.returning.push_back((until, claim.into_held())),
+                            true => self.returning.push_back((until, claim)),
                             false => self.postponed.add(claim, until),
                         }
                     }
@@ -185,8 +186,7 @@ impl Discarding {
         if error.code == Code::QueueMoving {
             self.postponed.add(discard.into(), until);
         } else {
-            let held = Claim::from(discard).into_held();
-            self.returning.push_back((until, held));
+            self.returning.push_back((until, discard.into()));
         }
         None
     }

@@ -13,7 +13,6 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
 use crate::queues::declared::Discard;
-use crate::queues::pending::HeldBy;
 use crate::queues::{ManagerState, QueueState};
 
 /// The maximum number of a queue's messages to read for one new attempt.
@@ -27,6 +26,7 @@ pub(super) struct Claim {
     queue: Arc<QueueState>,
     owner: OwnerId,
     id: MessageId,
+    has_group: bool,
     reason: DeathReason,
 }
 
@@ -35,11 +35,18 @@ impl Claim {
         self.queue.is_deleting()
     }
 
-    pub(super) fn into_held(self) -> HeldBy {
-        (
-            self.owner,
-            vec![(self.queue.name.clone(), self.id.sequence)],
-        )
+    /// Notes that the message has been removed, or has returned to its queue.
+    pub(super) fn end(self) {
+        if self.has_group {
+            self.queue.end_grouped_discard();
+        }
+    }
+
+    /// Returns the message to its queue.
+    pub(super) fn release(self, shared: &ManagerState) {
+        let place = (self.queue.name.clone(), self.id.sequence);
+        shared.store.release(self.owner, &[place]);
+        self.end();
     }
 }
 
@@ -49,6 +56,7 @@ impl From<&Discard> for Claim {
             queue: Arc::clone(&discard.queue),
             owner: discard.owner,
             id: discard.message.header.id,
+            has_group: discard.message.header.group.is_some(),
             reason: discard.reason,
         }
     }
@@ -105,13 +113,12 @@ impl Waiting {
         let (mut discards, mut bytes) = (Vec::new(), 0);
         while discards.len() < RETRY_MESSAGES
             && bytes < RETRY_BYTES
-            && let Some((sequence, claim)) = self.claims.pop_first()
+            && let Some((_, claim)) = self.claims.pop_first()
         {
             let queue = &claim.queue.name;
             // The message was deleted with its queue, or the store has reported it as damaged.
             let Ok(Some(found)) = shared.store.find(queue, claim.id) else {
-                let place = (queue.clone(), sequence);
-                shared.store.release(claim.owner, &[place]);
+                claim.release(shared);
                 continue;
             };
             let discard = Discard {

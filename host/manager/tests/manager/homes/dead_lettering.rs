@@ -5,9 +5,13 @@ use std::task::{Context, Waker};
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::home::MovePhase;
 use oncue_manager::api::GetRequest;
+use oncue_manager::contract::consumer::{Ending, Outcome, Subscribe};
 use oncue_manager::contract::declared::{Connection, DeleteIf};
+use oncue_manager::contract::port::PutOptions;
 
-use super::{A, B, Net, to};
+use super::{A, B, Net, refused, to};
+use crate::channels::DEAD;
+use crate::subscriptions::{deliveries, open};
 use crate::values::name;
 
 #[test]
@@ -34,7 +38,7 @@ fn messages_that_expire_during_the_switch_are_dead_lettered_in_order() {
 }
 
 /// Returns managers whose queue `short` has pushed out messages while `q` is in its switch.
-fn overflowing() -> (Net, Vec<String>) {
+fn overflowing(group: Option<&str>) -> (Net, Vec<String>) {
     let mut net = Net::new();
     let arguments = [
         ("x-max-length", Integer(2)),
@@ -46,7 +50,11 @@ fn overflowing() -> (Net, Vec<String>) {
     net.until(|net| net.phase(A) == Some(MovePhase::Switching));
     let bodies = Vec::from_iter((0..600).map(|number| number.to_string()));
     for body in &bodies {
-        net.at[A].put("short", body);
+        let options = PutOptions {
+            group: group.map(str::to_owned),
+            ..PutOptions::default()
+        };
+        net.at[A].put_with("short", body, options);
     }
     net.at[A].advance(100);
     (net, bodies)
@@ -54,7 +62,7 @@ fn overflowing() -> (Net, Vec<String>) {
 
 #[test]
 fn messages_that_overflow_during_the_switch_are_not_delivered() {
-    let (mut net, bodies) = overflowing();
+    let (mut net, bodies) = overflowing(None);
     let handle = net.at[A].handle.clone();
     for expected in [2, 0] {
         let request = GetRequest {
@@ -69,13 +77,14 @@ fn messages_that_overflow_during_the_switch_are_not_delivered() {
         assert_eq!(leased.len(), expected);
         net.at[A].advance(1_500);
     }
-    net.until(|net| net.at[B].depth("q") == 598);
+    net.until(|net| net.at[A].depth("to.b") + net.at[B].depth("q") >= 598);
+    net.finish();
     assert_eq!(net.at[B].bodies("q"), bodies[..598]);
 }
 
 #[test]
 fn a_deletion_waits_until_the_overflow_has_reached_its_moving_destination() {
-    let (mut net, bodies) = overflowing();
+    let (mut net, bodies) = overflowing(Some("g"));
     let handle = net.at[A].handle.clone();
     let (short, by) = (name("short"), Connection::default());
     let deletion = handle.declared().delete(&short, DeleteIf::default(), &by);
@@ -87,6 +96,52 @@ fn a_deletion_waits_until_the_overflow_has_reached_its_moving_destination() {
         }
         net.at[A].advance(1_000);
     }
-    net.until(|net| net.at[B].depth("q") == 598);
+    net.until(|net| net.at[A].depth("to.b") + net.at[B].depth("q") >= 598);
+    net.finish();
     assert_eq!(net.at[B].bodies("q"), bodies[..598]);
+}
+
+#[test]
+fn a_purge_does_not_remove_the_overflow_of_a_group_while_its_destination_moves() {
+    let (mut net, _) = overflowing(Some("g"));
+    let handle = net.at[A].handle.clone();
+    let (short, by) = (name("short"), Connection::default());
+    let mut purge = Box::pin(handle.declared().purge(&short, &by));
+    let result = loop {
+        match net.at[A].poll(&mut purge) {
+            Some(result) => break result,
+            None => net.at[A].advance(10),
+        }
+    };
+    refused(result, "[queue-moving]");
+    assert_eq!(net.at[A].depth("short"), 600);
+}
+
+#[test]
+fn a_deletion_saves_a_rejected_message_whose_destination_is_moving() {
+    let mut net = Net::new();
+    let arguments = [
+        ("x-dead-letter-exchange", Text("")),
+        ("x-dead-letter-routing-key", Text("q")),
+    ];
+    crate::declared::declare(&mut net.at[A], "in", &arguments);
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.phase(A) == Some(MovePhase::Switching));
+    let rig = &mut net.at[A];
+    rig.put("in", "m");
+    let mut receiver = open(rig);
+    receiver.subscribe(Subscribe::new(name("in"), 0)).unwrap();
+    assert_eq!(deliveries(rig, &mut receiver).len(), 1);
+    receiver.settle(1, false, Outcome::Reject).unwrap();
+    receiver.flush();
+    receiver.close(Ending::Lost);
+    let (handle, queue, by) = (rig.handle.clone(), name("in"), Connection::default());
+    let mut deletion = Box::pin(handle.declared().delete(&queue, DeleteIf::default(), &by));
+    assert!(rig.poll(&mut deletion).is_none());
+    for _ in 0..10 {
+        rig.advance(100);
+        // The rejection is committed by a spawned task, which `advance` does not run.
+        rig.ask(tokio::task::yield_now());
+    }
+    assert_eq!(rig.bodies(DEAD), ["m"]);
 }
