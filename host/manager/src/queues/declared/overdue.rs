@@ -242,7 +242,7 @@ impl ManagerState {
     /// Call this before a purge, which would otherwise destroy those messages.
     ///
     /// # Errors
-    /// `queue-moving` if a move has kept some of them from being dead-lettered.
+    /// `queue-moving` or `store-busy` if some of them are still waiting to be dead-lettered.
     pub(crate) async fn claim_overflow(&self, queue: &Arc<QueueState>) -> Result<(), ApiError> {
         if !queue.dead_letters_overflow() {
             return Ok(());
@@ -256,18 +256,40 @@ impl ManagerState {
             was_blocked |= self.homes.holds_any_puts();
             self.clock.sleep(BACKLOG_PAUSE).await;
         }
-        if was_blocked {
-            let text = format!(
-                "nothing was removed from queue \"{queue}\", because messages beyond its length \
-                 limit may be waiting for a dead-letter destination that is moving; try again when \
-                 the move has finished",
-                queue = queue.name
-            );
-            return Err(ApiError::new(Code::QueueMoving, text));
+        if self.must_drop_overflow(queue) {
+            self.note_dropped_overflow(queue);
+            return Ok(());
         }
-        if self.store.status().stopped.is_some() {
-            (self.declared.losses).note(&queue.name, Loss::Unsaved, self.now());
-        }
-        Ok(())
+        let is_pending =
+            queue.has_grouped_discards() || self.declared.is_backlog_full(DeathReason::MaxLength);
+        let (code, cause) = match (was_blocked, is_pending) {
+            (true, _) => (Code::QueueMoving, "a destination may be moving"),
+            (false, true) => (Code::StoreBusy, "the store is slow or publishers are busy"),
+            (false, false) => return Ok(()),
+        };
+        let text = format!(
+            "nothing was removed from queue \"{queue}\". Messages beyond its length limit have yet \
+             to be dead-lettered, because {cause}; try again later",
+            queue = queue.name
+        );
+        Err(ApiError::new(code, text))
+    }
+
+    /// Returns whether waiting for the overflow of `queue` to be dead-lettered may never end,
+    /// because the store is full or the queue is damaged.
+    pub(crate) fn must_drop_overflow(&self, queue: &QueueState) -> bool {
+        self.store.status().stopped.is_some()
+            || self.declared.spills.load(Ordering::Relaxed)
+            || self.store.damaged_messages(&queue.name) > 0
+    }
+
+    /// Raises an alarm for the overflow that a purge or a deletion of `queue` is about to destroy.
+    /// The count is a lower bound if the queue has a limit in bytes.
+    pub(crate) fn note_dropped_overflow(&self, queue: &QueueState) {
+        let limit = queue.declaration().and_then(|it| it.arguments.max_length);
+        let count = limit
+            .map_or(0, |it| queue.depth().saturating_sub(it))
+            .max(1);
+        (self.declared.losses).note_many(&queue.name, count, Loss::Unsaved, self.now());
     }
 }

@@ -16,7 +16,7 @@ use oncue_store::{Browse, Commit, MessageState, Select, Take};
 
 use super::{RECHECK, has_unsettled_claims};
 use crate::contract::command::{Answer, Command};
-use crate::contract::declared::{DeclaredCommand, Loss};
+use crate::contract::declared::DeclaredCommand;
 use crate::contract::error::ApiError;
 use crate::queues::damage::check_complete;
 use crate::queues::declared::DeletionCause;
@@ -43,8 +43,8 @@ const RETRY_DELAY: Millis = 1_000;
 /// milliseconds. Excess messages are those beyond the queue's length limit. Any progress restarts
 /// the timeout.
 ///
-/// The wait is bounded because deleting the queue may be the only way to free space in a full
-/// store.
+/// The timeout runs only while the store is full or the queue is damaged, because deleting the
+/// queue may then be the only way to recover.
 const OVERFLOW_TIMEOUT: Millis = 20_000;
 
 enum Step {
@@ -64,8 +64,8 @@ struct Deletion {
     step: Step,
     /// When the deletion began or last removed a message.
     progressed: Timestamp,
-    /// When the deletion began or last found that a queue move was blocking puts.
-    blocked_by_move: Timestamp,
+    /// When the deletion began or last found that the store could take the queue's overflow.
+    had_room: Timestamp,
     /// The queue's last observed depth while its excess messages are being dead-lettered, or `None`
     /// once that is done. A falling depth shows progress.
     ///
@@ -118,7 +118,7 @@ impl Deletions {
             queue,
             step: Step::Check(now),
             progressed: now,
-            blocked_by_move: now,
+            had_room: now,
             cursor: None,
             cause,
             is_automatic: waiter.is_none(),
@@ -290,12 +290,11 @@ impl Deletion {
         if depth < previous {
             self.progressed = now;
         }
-        // A dead-letter destination that is moving accepts the messages later, so they are kept.
-        if cx.shared.homes.holds_any_puts() {
-            self.blocked_by_move = now;
+        if !cx.shared.must_drop_overflow(queue) {
+            self.had_room = now;
         }
-        if now.since(self.progressed.max(self.blocked_by_move)) >= OVERFLOW_TIMEOUT {
-            (cx.shared.declared.losses).note(&queue.name, Loss::Unsaved, now);
+        if now.since(self.progressed.max(self.had_room)) >= OVERFLOW_TIMEOUT {
+            cx.shared.note_dropped_overflow(queue);
             tracing::warn!(queue = %queue.name, messages = depth,
                 "a queue's deletion has stopped waiting for the messages beyond its length limit \
                  to be dead-lettered, because that has stalled. Those messages are deleted with \
