@@ -98,8 +98,8 @@ pub struct MoveRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reuse_state: Option<bool>,
     /// Allows cancelling a move even if messages may have reached the destination queue manager.
-    /// Those messages return behind later ones, even within a group. Also allows moving a backout
-    /// queue although later failures could overtake its messages.
+    /// Those messages return behind later ones, even within a group. Also allows a move after
+    /// which later failures could overtake earlier ones on a backout queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_reorder: Option<bool>,
     /// Reassigns the queue immediately, without coordinating with the other queue manager. Only

@@ -215,6 +215,10 @@ pub struct Precautions {
     /// Whether the queue has failed messages with a group, and reordering them is not allowed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_ordered_failures: bool,
+    /// The home that the source has recorded for the queue's backout queue. It is `None` if there
+    /// is none, or if reordering is allowed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backout_home: Option<ManagerName>,
     /// Whether an AMQP client declared the queue on the source queue manager.
     ///
     /// If not, the move is refused when the queue at the destination is AMQP-declared, because that

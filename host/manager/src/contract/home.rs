@@ -34,8 +34,8 @@ pub struct MoveOrder {
     /// the queue's handler. The handler will use that state, which may be outdated.
     pub reuse_state: bool,
     /// Whether to cancel a move even though messages may have reached the destination. Those
-    /// messages return behind the ones that stayed. Also allows moving a backout queue although
-    /// later failures could overtake its messages.
+    /// messages return behind the ones that stayed. Also allows a move after which later failures
+    /// could overtake earlier ones on a backout queue.
     pub allow_reorder: bool,
     /// Whether to skip the transfer, and only change the local definition to say that the
     /// destination manager stores the queue. No other queue manager is contacted, and any move in

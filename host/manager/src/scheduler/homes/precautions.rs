@@ -14,7 +14,9 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::gate::Control;
 use oncue_store::StoreError;
 
-use super::backouts::{has_grouped_failures, overtaking_backouts};
+use super::backouts::{
+    backout_home, has_grouped_failures, other_backout_route, overtaking_backouts,
+};
 use crate::contract::home::MoveOrder;
 use crate::contract::plugin::{PINNED, PluginState};
 use crate::queues::ManagerState;
@@ -172,6 +174,11 @@ pub(super) fn unmet_precautions(
         })
         .collect();
     unmet.extend(missing_routes(catalog, entry, from, wanted));
+    unmet.extend(other_backout_route(
+        catalog,
+        entry,
+        wanted.backout_home.as_ref(),
+    ));
     if wanted.has_ordered_failures {
         unmet.extend(overtaking_backouts(catalog, &entry.name));
     }
@@ -218,6 +225,7 @@ pub(super) fn describe(
         reuses_state: order.reuse_state,
         has_ordered_failures: !order.allow_reorder
             && has_grouped_failures(&catalog.shared, &entry.name)?,
+        backout_home: backout_home(catalog, entry).filter(|_| !order.allow_reorder),
         is_declared: is_declared(&catalog.shared, &entry.name),
         attributes: attribute_values(&effective_attributes(targets, entry)),
         process: process_of(catalog, entry)

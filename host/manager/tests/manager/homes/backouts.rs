@@ -2,7 +2,7 @@
 
 use oncue_manager::contract::port::PutOptions;
 
-use super::{A, B, Net, cancel, refused, to};
+use super::{A, B, C, Net, cancel, refused, to};
 use crate::values::{name, retry};
 
 /// Returns managers whose queue `in` is stored at B and backs out to `q`, which is stored at A.
@@ -95,4 +95,17 @@ fn a_queue_moves_only_after_its_earlier_failures_have_reached_their_backout_queu
     net.at[B].define("to.a", &[("max-depth", "10"), ("trigger", "first")]);
     net.until(|net| net.at[A].depth("in") == 1);
     assert_eq!(net.at[A].depth("q"), 2);
+}
+
+#[test]
+fn a_queue_does_not_move_between_managers_that_name_other_homes_for_its_backout_queue() {
+    let mut net = Net::new();
+    net.define("in", &[("home", "c"), ("backout-queue", "q")]);
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    let handle = net.at[C].handle.clone();
+    let order = || handle.homes().move_queue(name("in"), to(B));
+    refused(net.wait(order()), "the source has recorded \"a\"");
+    net.at[C].define("q", &[("home", "b")]);
+    net.wait(order()).unwrap();
 }
