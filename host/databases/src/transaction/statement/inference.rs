@@ -86,11 +86,7 @@ pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Op
         if let Some((misread, read_as)) = narrowed(value, type_oid, usage) {
             let advice = match read_as {
                 "interval" => format!("give it a unit, as in ${number} * interval '1 second'"),
-                // In `coalesce` or `CASE`, an integer or a `numeric` would become a `real` too.
-                "real" if usage().0.position == Position::Other && !usage().0.is_reused() => {
-                    format!("write ${number}::float8{}", array_suffix(value))
-                }
-                _ => advice(value, misread, number, usage().0.is_reused()),
+                _ => advice(value, (misread, read_as), number, usage().0),
             };
             let message = format!(
                 "PostgreSQL reads parameter ${number} as {read_as} in this statement, which can \
@@ -171,24 +167,28 @@ fn changes_other_operands<'a>(
     }
 }
 
-fn array_suffix(value: &Value) -> &'static str {
-    match value {
+/// Returns the fix for the parameter `number`, whose `value` has the scalar `misread`, which is
+/// read as the type `read_as`.
+fn advice(
+    value: &Value,
+    (misread, read_as): (&Scalar, &str),
+    number: usize,
+    usage: Placeholder<'_>,
+) -> String {
+    let suffix = match value {
         Value::Single(Scalar::Text(text)) if text.starts_with('{') => "[]",
         Value::Single(_) => "",
         Value::Array(_) => "[]",
-    }
-}
-
-/// Returns the fix for the parameter `number`, whose `value` has the scalar `misread`.
-fn advice(value: &Value, misread: &Scalar, number: usize, is_reused: bool) -> String {
-    let suffix = array_suffix(value);
+    };
     let cast = match misread {
+        // In `coalesce` or `CASE`, an integer or a `numeric` would become a `real` too.
+        _ if read_as == "real" && usage.position == Position::Other => "float8",
         Scalar::Text(text) if elements(text).any(is_timestamp) => "timestamptz",
         other => sql_type(other).unwrap_or("numeric"),
     };
     let cast = format!("${number}::{cast}{suffix}");
     match misread {
-        _ if is_reused => {
+        _ if usage.is_reused() => {
             format!("write {cast} at every use, or pass a separate parameter for each use")
         }
         Scalar::Timestamptz(_) => format!(
