@@ -353,7 +353,12 @@ impl Receiver {
     /// Polls until the acknowledgements, requeues and rejections submitted by [`Self::flush`] have
     /// taken effect on their queues.
     pub fn poll_flushed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.mailbox.poll_settled(cx)
+        let settled = self.mailbox.poll_settled(cx);
+        if settled.is_pending() && self.mailbox.is_stalled() {
+            // The caller reads no further rejections while it waits.
+            self.unacked.values().for_each(Held::save_from_deletion);
+        }
+        settled
     }
 
     /// Returns whether a write from [`Self::flush`] or [`Self::commit_routed`] is being retried.

@@ -476,7 +476,12 @@ impl Mailbox {
     }
 
     pub(super) fn begin_stall(&self) {
-        self.state.lock().stalled += 1;
+        let mut state = self.state.lock();
+        state.stalled += 1;
+        // A receiver that is already waiting for the commit must learn of the stall.
+        let settler = state.settler.take();
+        drop(state);
+        settler.into_iter().for_each(Waker::wake);
     }
 
     pub(super) fn end_stall(&self) {

@@ -227,7 +227,6 @@ impl Settlement {
                     continue;
                 }
                 if result.is_err() {
-                    self.report_losses();
                     self.back_off();
                 }
                 self.complete(result.is_ok());
@@ -366,6 +365,9 @@ impl Settlement {
             return;
         }
         let (subscribers, sequence) = (&held.subscribers, held.id.sequence);
+        if held.owes_dead_letter(verdict) {
+            held.save_from_deletion();
+        }
         let mut state = subscribers.state.lock();
         let (past, depth) = (verdict.past(held), subscribers.queue.depth());
         state

@@ -86,6 +86,28 @@ impl Held {
         declaration.is_some_and(|it| it.arguments.kind == QueueKind::Quorum)
     }
 
+    /// Returns why `verdict` discards the message from a client-declared queue, if it does.
+    fn death_reason(&self, verdict: Verdict) -> Option<DeathReason> {
+        let limit = self.subscribers.queue.declaration()?.delivery_limit();
+        match verdict {
+            Verdict::Ack => None,
+            Verdict::Reject => Some(DeathReason::Rejected),
+            _ => limit
+                .filter(|it| self.attempts.backout_count >= *it)
+                .map(|_| DeathReason::DeliveryLimit),
+        }
+    }
+
+    /// Makes a deletion of the message's queue save the message, which may have been rejected.
+    pub(crate) fn save_from_deletion(&self) {
+        self.subscribers.queue.save_from_deletion(self.id.sequence);
+    }
+
+    /// Returns whether committing `verdict` sends the message to its queue's dead-letter exchange.
+    pub(super) fn owes_dead_letter(&self, verdict: Verdict) -> bool {
+        self.subscribers.queue.has_dead_letter_exchange() && self.death_reason(verdict).is_some()
+    }
+
     /// Returns whether the message is still on the queue that it was originally put to. This is
     /// false once it has been moved to another queue as a dead letter.
     pub(super) fn is_on_origin(&self) -> bool {
@@ -131,7 +153,7 @@ pub(super) fn decide(
     }
     let subscribers = Arc::clone(&held.subscribers);
     let queue = &subscribers.queue;
-    let Some(declaration) = queue.declaration() else {
+    if queue.declaration().is_none() {
         let trouble = match verdict {
             Verdict::Reject => Trouble::Rejected("rejected by the consumer".to_owned()),
             _ => Trouble::Nack(
@@ -144,17 +166,12 @@ pub(super) fn decide(
         let disposition = consumer_failed(shared, &queue.name, &message, &trouble, None);
         held.summary = Some(message);
         return Ok(disposition.unwrap_or(Disposition::Requeue(held.attempts)));
-    };
-    let backout_count = held.attempts.backout_count.saturating_add(1);
-    let reason = match declaration.delivery_limit() {
-        _ if verdict == Verdict::Reject => DeathReason::Rejected,
-        Some(limit) if backout_count > limit => DeathReason::DeliveryLimit,
-        _ => {
-            return Ok(Disposition::Requeue(Attempts {
-                backout_count,
-                ..held.attempts
-            }));
-        }
+    }
+    let Some(reason) = held.death_reason(verdict) else {
+        return Ok(Disposition::Requeue(Attempts {
+            backout_count: held.attempts.backout_count.saturating_add(1),
+            ..held.attempts
+        }));
     };
     let message = read(shared, held)?;
     if let Some(kept) = shared.keep_unaccepted(&queue.name, &message, reason) {
@@ -173,10 +190,10 @@ pub(super) fn decide(
 pub(super) fn keep_rejected(shared: &ManagerState, held: &Held) -> Disposition {
     let (queue, reason) = (held.queue().clone(), DeadLetterReason::Undeliverable);
     let detail = format!(
-        "a consumer rejected the message, but it could not be sent to the dead-letter exchange, \
-         because the store had no room or a destination was moving. It was saved here because \
-         queue \"{queue}\" was about to be deleted. Declare the queue again, and redrive the \
-         message"
+        "the message was rejected or exceeded its delivery limit, but it could not be sent to the \
+         dead-letter exchange, because the store had no room or a destination was moving. It was \
+         saved here because queue \"{queue}\" was about to be deleted. Declare the queue again, \
+         and redrive the message"
     );
     Disposition::Move {
         to: QueueName::dead_letter(),

@@ -71,8 +71,8 @@ impl Loss {
                  letters"
             }
             Self::Unsaved => {
-                "the message was rejected or exceeded the length limit while the queue was being \
-                 deleted or purged, and the store could not save it as a dead letter"
+                "the message exceeded the length limit while the queue was being deleted or \
+                 purged, and the store could not save it as a dead letter"
             }
             Self::Redriven => {
                 "the message was redriven to the queue, and newer messages then pushed it out at \

@@ -25,6 +25,7 @@ mod subscribed;
 mod tally;
 mod undeliverable;
 pub(crate) mod unlogged;
+mod unsettled;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -97,6 +98,7 @@ pub(crate) struct DeclaredQueue {
     /// An `if-empty` deletion lists the unacknowledged messages, which its emptiness check ignores.
     /// The list is empty if the queue's declaration may be outdated (see `may_be_outdated`).
     pub(crate) deletable: OnceLock<Vec<Sequence>>,
+    pub(crate) unsettled: unsettled::UnsettledDeliveries,
     /// Whether this declaration may belong to an earlier queue with the same name, because a store
     /// repair lost the newer records.
     pub(crate) may_be_outdated: bool,
@@ -129,6 +131,7 @@ impl DeclaredQueue {
         Box::new(Self {
             limit: arguments.is_limited().then(|| Limit::new(counts)),
             grouped_discards: AtomicU64::new(0),
+            unsettled: unsettled::UnsettledDeliveries::default(),
             declaration,
             token,
             owner,

@@ -312,21 +312,23 @@ impl Deletion {
     /// Decides whether to discard or dead-letter a message when its queue is deleted. The message
     /// is dead-lettered if discarding it could be a mistake.
     fn disposition(&self, shared: &ManagerState, message: Sequence, now: Timestamp) -> Disposition {
-        // Discarding could be a mistake in two cases. First, the message arrived after an
-        // `if-empty` deletion found the queue empty, and its put has been confirmed to the
-        // producer. Second, the queue is being deleted as non-durable after a store repair, which
-        // may have reverted a durable queue to an older declaration.
         let declared = self.queue.declared.as_ref();
         let deletable = declared.and_then(|it| it.deletable.get());
-        if deletable.is_none_or(|it| it.binary_search(&message).is_ok()) {
+        let cause = if deletable.is_some_and(|it| it.binary_search(&message).is_err()) {
+            // The message's put has been confirmed to the producer, or a repair may have reverted a
+            // durable queue to an older, non-durable declaration.
+            "Either it arrived after a deletion with if-empty had found the queue empty, or a \
+             store repair may have caused the deletion by mistake"
+        } else if declared.is_some_and(|it| it.unsettled.may_include(message)) {
+            "A consumer may have rejected it while the store had no room or a dead-letter \
+             destination was moving"
+        } else {
             return Disposition::Remove;
-        }
+        };
         let (queue, reason) = (self.queue.name.clone(), DeadLetterReason::Undeliverable);
         let detail = format!(
-            "this message was saved when queue \"{queue}\" was deleted. Either it arrived after a \
-             deletion with if-empty had found the queue empty, or a store repair may have caused \
-             the deletion by mistake. To recover the message, declare the queue again, and then \
-             redrive the message"
+            "this message was saved when queue \"{queue}\" was deleted. {cause}. To recover the \
+             message, declare the queue again, and then redrive the message"
         );
         shared.metrics.dead_letters(reason, 1);
         Disposition::Move {

@@ -5,13 +5,13 @@ use std::task::{Context, Waker};
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::home::MovePhase;
 use oncue_manager::api::GetRequest;
-use oncue_manager::contract::consumer::{Ending, Outcome, Subscribe};
+use oncue_manager::contract::consumer::Outcome;
 use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::PutOptions;
 
 use super::{A, B, Net, refused, to};
 use crate::channels::DEAD;
-use crate::subscriptions::{deliveries, open};
+use crate::subscriptions::open;
 use crate::values::name;
 
 #[test]
@@ -117,10 +117,13 @@ fn a_purge_does_not_remove_the_overflow_of_a_group_while_its_destination_moves()
     assert_eq!(net.at[A].depth("short"), 600);
 }
 
-#[test]
-fn a_deletion_saves_a_rejected_message_whose_destination_is_moving() {
+/// Settles the first of two deliveries with `outcome` while `q` is in its switch, and deletes their
+/// queue. Returns the bodies that were saved.
+fn saved_by_deletion(outcome: Outcome, waits_for_commit: bool) -> Vec<String> {
     let mut net = Net::new();
     let arguments = [
+        ("x-queue-type", Text("quorum")),
+        ("x-delivery-limit", Integer(0)),
         ("x-dead-letter-exchange", Text("")),
         ("x-dead-letter-routing-key", Text("q")),
     ];
@@ -128,20 +131,38 @@ fn a_deletion_saves_a_rejected_message_whose_destination_is_moving() {
     net.order(A, to(B)).unwrap();
     net.until(|net| net.phase(A) == Some(MovePhase::Switching));
     let rig = &mut net.at[A];
-    rig.put("in", "m");
-    let mut receiver = open(rig);
-    receiver.subscribe(Subscribe::new(name("in"), 0)).unwrap();
-    assert_eq!(deliveries(rig, &mut receiver).len(), 1);
-    receiver.settle(1, false, Outcome::Reject).unwrap();
+    for body in ["1", "2", "3"] {
+        rig.put("in", body);
+    }
+    let (mut receiver, queue) = (open(rig), name("in"));
+    for _ in 0..2 {
+        receiver.get(&queue, false).unwrap().unwrap();
+    }
+    receiver.settle(1, false, outcome).unwrap();
     receiver.flush();
-    receiver.close(Ending::Lost);
-    let (handle, queue, by) = (rig.handle.clone(), name("in"), Connection::default());
+    // The outcome is committed by a spawned task, which `advance` does not run.
+    rig.ask(tokio::task::yield_now());
+    if waits_for_commit {
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(receiver.poll_flushed(&mut context).is_pending());
+    }
+    let (handle, by) = (rig.handle.clone(), Connection::default());
     let mut deletion = Box::pin(handle.declared().delete(&queue, DeleteIf::default(), &by));
     assert!(rig.poll(&mut deletion).is_none());
     for _ in 0..10 {
         rig.advance(100);
-        // The rejection is committed by a spawned task, which `advance` does not run.
         rig.ask(tokio::task::yield_now());
     }
-    assert_eq!(rig.bodies(DEAD), ["m"]);
+    rig.bodies(DEAD)
+}
+
+#[test]
+fn a_deletion_saves_a_message_whose_dead_letter_destination_is_moving() {
+    assert_eq!(saved_by_deletion(Outcome::Reject, false), ["1"]);
+    assert_eq!(saved_by_deletion(Outcome::Return, false), ["1"]);
+}
+
+#[test]
+fn a_deletion_saves_the_deliveries_of_a_channel_that_waits_for_a_rejection() {
+    assert_eq!(saved_by_deletion(Outcome::Reject, true), ["1", "2"]);
 }

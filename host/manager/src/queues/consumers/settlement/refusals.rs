@@ -12,7 +12,7 @@ use super::{Settlement, Touched, UNIT_MESSAGES};
 use crate::queues::Phase;
 use crate::queues::consumers::held::Held;
 use crate::queues::consumers::verdict::{Verdict, keep_rejected};
-use crate::queues::declared::{Loss, Reservations};
+use crate::queues::declared::Reservations;
 
 /// How long a queue pauses deliveries after the store fails to commit a client's acknowledgements,
 /// rejections or requeues, in milliseconds.
@@ -118,25 +118,16 @@ impl Settlement {
     /// returned there.
     fn would_lose(&self, held: &Held, verdict: Verdict) -> bool {
         let queue = &held.subscribers.queue;
-        // A receiver can close before the deletion of its queues begins.
-        let is_temporary = (queue.declaration()).is_some_and(|it| it.auto_delete || it.exclusive);
-        let is_ending = queue.is_deleting() || (self.mailbox.is_closed() && is_temporary);
-        is_ending && verdict == Verdict::Reject && queue.has_dead_letter_exchange()
-    }
-
-    /// Raises the `messages-dropped` alarm for rejected messages that could not be dead-lettered
-    /// and whose queue is being deleted.
-    #[cold]
-    pub(super) fn report_losses(&self) {
-        // After a failed commit, the messages go back to their queue, so its deletion destroys
-        // them.
-        let submitted = self.submitted.iter().map(|it| (&it.0, it.1));
-        for (held, verdict) in submitted.chain(self.waiting.iter().map(|it| (&it.0, it.1))) {
-            if self.would_lose(held, verdict) {
-                let losses = &self.shared.declared.losses;
-                losses.note(held.queue(), Loss::Unsaved, self.shared.now());
-            }
-        }
+        let Some(declaration) = queue.declaration() else {
+            return false;
+        };
+        // A receiver can close before the deletion of its queues begins, and the next start deletes
+        // the queues that do not outlive the host.
+        let is_stopping = self.shared.phase() >= Phase::Draining;
+        let is_ending = queue.is_deleting()
+            || (self.mailbox.is_closed() && (declaration.auto_delete || declaration.exclusive))
+            || (is_stopping && (declaration.exclusive || !declaration.durable));
+        is_ending && held.owes_dead_letter(verdict)
     }
 
     /// Returns whether to stop retrying a failed commit, because the host is shutting down, an

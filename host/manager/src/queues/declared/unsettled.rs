@@ -1,0 +1,36 @@
+//! Remembers the deliveries whose rejection the host may have failed to apply, so that deleting
+//! their queue saves them.
+//!
+//! A rejection can wait for a full store or a moving destination, and the channel's later
+//! rejections wait unread behind it. Only the newest such message is remembered, so a deletion may
+//! also save older ones.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use oncue_core::message::Sequence;
+
+use crate::queues::QueueState;
+
+#[derive(Debug, Default)]
+pub(crate) struct UnsettledDeliveries {
+    /// The sequence number after that of the newest such message, or zero.
+    end: AtomicU64,
+}
+
+impl UnsettledDeliveries {
+    pub(crate) fn may_include(&self, message: Sequence) -> bool {
+        message.0 < self.end.load(Ordering::SeqCst)
+    }
+}
+
+impl QueueState {
+    /// Makes a deletion of this queue save `message`, if the queue has a dead-letter exchange.
+    pub(crate) fn save_from_deletion(&self, message: Sequence) {
+        if let Some(declared) = &self.declared
+            && self.has_dead_letter_exchange()
+        {
+            let end = message.0.saturating_add(1);
+            declared.unsettled.end.fetch_max(end, Ordering::SeqCst);
+        }
+    }
+}
