@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{OwnerId, RecordChange, RecordKind};
-use oncue_store::Recovered;
+use oncue_store::{Recovered, StopReason};
 use serde::{Deserialize, Serialize};
 
 use super::alarms::RaisedTimes;
@@ -112,8 +112,14 @@ impl Checkpoints {
         mut records: Vec<RecordChange>,
         now: Timestamp,
     ) {
+        // A full store still has room for a loss, whose alarm must survive the restart that
+        // enlarges the disk.
+        let is_full =
+            || (cx.shared.store.status().stopped).is_some_and(StopReason::blocks_only_puts);
+        let can_write =
+            !cx.catalog.host.store_stopped || (is_full() && recent_losses::has_unsaved(cx));
         records.push(self.row(cx, now));
-        if !cx.catalog.host.store_stopped {
+        if can_write {
             records.extend(cx.consumed.take_rows(&cx.catalog.frozen));
             cx.commits.write(records);
         }

@@ -75,3 +75,26 @@ fn a_full_store_keeps_a_rejected_message_of_an_auto_delete_queue() {
     assert!(!is_stored(&rig, "q"));
     assert_eq!(rig.bodies("oncue.dead-letter"), ["a"]);
 }
+
+#[test]
+fn a_loss_on_a_full_store_is_still_reported_after_a_restart() {
+    let (mut rig, store) = Rig::faulty();
+    declare(&mut rig, "q", &[TO_DEFAULT, dead_letters_to("missing")]);
+    rig.put("q", "a");
+    store.set_full(true);
+    rig.advance(2_000);
+    let mut receiver = open(&mut rig);
+    receiver.get(&name("q"), false).unwrap().unwrap();
+    receiver.settle(1, false, Outcome::Reject).unwrap();
+    receiver.flush();
+    rig.ask(std::future::poll_fn(|cx| receiver.poll_flushed(cx)));
+    for _ in 0..5 {
+        rig.advance(1_000);
+    }
+    assert!(rig.alarm("messages-dropped").is_some());
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    for _ in 0..5 {
+        rig.advance(1_000);
+    }
+    assert!(rig.alarm("messages-dropped").is_some());
+}
