@@ -10,6 +10,7 @@ use oncue_core::declared::DeathReason;
 use oncue_core::message::{Body, Message};
 use oncue_core::message_limits::metadata_bytes;
 use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
 use super::DeclaredQueues;
@@ -61,6 +62,17 @@ impl QueueState {
         if let Some(declared) = &self.declared {
             declared.grouped_discards.fetch_sub(1, Ordering::SeqCst);
         }
+    }
+
+    /// Notes that a discard has failed, and will have been retried by the time `until`.
+    pub(crate) fn note_postponed_discard(&self, until: Timestamp) {
+        if let Some(declared) = &self.declared {
+            declared.postponed_until.store(until.0, Ordering::SeqCst);
+        }
+    }
+
+    pub(super) fn has_postponed_discards(&self, now: Timestamp) -> bool {
+        (self.declared.as_ref()).is_some_and(|it| now.0 < it.postponed_until.load(Ordering::SeqCst))
     }
 
     pub(super) fn has_grouped_discards(&self) -> bool {

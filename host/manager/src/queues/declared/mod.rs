@@ -112,6 +112,8 @@ pub(crate) struct DeclaredQueue {
     /// The number of grouped messages that are claimed for a discard. Each hides the rest of its
     /// group from the length limit.
     grouped_discards: AtomicU64,
+    /// The [`Timestamp`] until which a discard counts as postponed.
+    postponed_until: AtomicU64,
     limit: Option<Arc<Limit>>,
     /// Tracks the queue's size against the quota of the access token that declared it. This is
     /// `None` unless the queue is exclusive and server-named.
@@ -131,6 +133,7 @@ impl DeclaredQueue {
         Box::new(Self {
             limit: arguments.is_limited().then(|| Limit::new(counts)),
             grouped_discards: AtomicU64::new(0),
+            postponed_until: AtomicU64::new(0),
             unsettled: unsettled::UnsettledDeliveries::default(),
             declaration,
             token,

@@ -25,12 +25,9 @@ use crate::queues::{ManagerState, QueueState};
 /// The polling interval while a purge waits for the queue's length limit to be enforced.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(10);
 
-/// The maximum number of times that a purge sleeps while waiting for the queue's length limit to be
-/// enforced.
-///
-/// Without this bound, busy publishers could delay the purge forever. Each sleep lasts
-/// [`BACKLOG_PAUSE`].
-const MAX_PAUSES: usize = 2_000;
+/// How long a purge waits for the queue's length limit to be enforced, in milliseconds. Without
+/// this bound, busy publishers could delay the purge forever.
+const PURGE_TIMEOUT: Millis = 20_000;
 
 impl QueueState {
     /// Returns whether the queue has a `drop-head` length limit and a dead-letter exchange.
@@ -247,24 +244,32 @@ impl ManagerState {
         if !queue.dead_letters_overflow() {
             return Ok(());
         }
-        let mut was_blocked = false;
-        for _ in 0..MAX_PAUSES {
+        let (mut was_blocked, began) = (false, self.now());
+        while self.now().since(began) < PURGE_TIMEOUT {
             let was_hidden = queue.has_grouped_discards();
-            if !self.drop_head(queue) && !was_hidden && !queue.has_grouped_discards() {
+            let is_pending = self.drop_head(queue) || was_hidden || queue.has_grouped_discards();
+            // A restart would return postponed messages to a queue that then has room for them.
+            if !is_pending && !queue.has_postponed_discards(self.now()) {
                 return Ok(());
             }
             was_blocked |= self.homes.holds_any_puts();
             self.clock.sleep(BACKLOG_PAUSE).await;
         }
+        let has_unclaimed =
+            queue.has_grouped_discards() || self.declared.is_backlog_full(DeathReason::MaxLength);
         if self.must_drop_overflow(queue) {
-            self.note_dropped_overflow(queue);
+            if has_unclaimed {
+                self.note_dropped_overflow(queue);
+            }
             return Ok(());
         }
-        let is_pending =
-            queue.has_grouped_discards() || self.declared.is_backlog_full(DeathReason::MaxLength);
-        let (code, cause) = match (was_blocked, is_pending) {
+        let (code, cause) = match (was_blocked, has_unclaimed) {
             (true, _) => (Code::QueueMoving, "a destination may be moving"),
-            (false, true) => (Code::StoreBusy, "the store is slow or publishers are busy"),
+            (false, true) => (
+                Code::StoreBusy,
+                "the store is slow, publishers are busy, or a large group leaves one message at a \
+                 time",
+            ),
             (false, false) => return Ok(()),
         };
         let text = format!(

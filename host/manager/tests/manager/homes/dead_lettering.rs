@@ -102,8 +102,13 @@ fn a_deletion_waits_until_the_overflow_has_reached_its_moving_destination() {
 }
 
 #[test]
-fn a_purge_does_not_remove_the_overflow_of_a_group_while_its_destination_moves() {
-    let (mut net, _) = overflowing(Some("g"));
+fn a_purge_fails_while_the_overflow_waits_for_a_moving_destination() {
+    purge_fails(None);
+    purge_fails(Some("g"));
+}
+
+fn purge_fails(group: Option<&str>) {
+    let (mut net, _) = overflowing(group);
     let handle = net.at[A].handle.clone();
     let (short, by) = (name("short"), Connection::default());
     let mut purge = Box::pin(handle.declared().purge(&short, &by));
