@@ -99,7 +99,7 @@ pub struct MoveRequest {
     pub reuse_state: Option<bool>,
     /// Allows cancelling a move even if messages may have reached the destination queue manager.
     /// Those messages return behind later ones, even within a group. Also allows a move after
-    /// which later failures could overtake earlier ones on a backout queue.
+    /// which later outputs or failures could overtake earlier ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_reorder: Option<bool>,
     /// Reassigns the queue immediately, without coordinating with the other queue manager. Only

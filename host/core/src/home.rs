@@ -8,7 +8,7 @@
 mod attributes;
 mod routes;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -102,8 +102,8 @@ pub struct Move {
     /// The number of message batches that this queue manager has committed during the move.
     pub parts: u64,
     pub messages: u64,
-    /// Whether the destination must refuse failed messages that later failures could overtake. It
-    /// is false if the operator has allowed reordering, or if the source runs an earlier release.
+    /// Whether the move must halt if later outputs or failures could overtake earlier ones. It is
+    /// false if the operator has allowed reordering, or if the source runs an earlier release.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_order: bool,
 }
@@ -165,6 +165,10 @@ pub enum Safeguard {
 
 pub type Safeguards = BTreeSet<Safeguard>;
 
+/// The homes that the source of a move has recorded for the queues that receive the moving queue's
+/// outputs and failures.
+pub type OutputHomes = BTreeMap<QueueName, ManagerName>;
+
 impl Safeguard {
     /// Returns whether this safeguard is a temporary stop by an operator, such as a pause, rather
     /// than permanent configuration, such as a rate limit.
@@ -215,10 +219,9 @@ pub struct Precautions {
     /// Whether the queue has failed messages with a group, and reordering them is not allowed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_ordered_failures: bool,
-    /// The home that the source has recorded for the queue's backout queue. It is `None` if there
-    /// is none, or if reordering is allowed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backout_home: Option<ManagerName>,
+    /// Empty if reordering is allowed.
+    #[serde(skip_serializing_if = "OutputHomes::is_empty")]
+    pub output_homes: OutputHomes,
     /// Whether an AMQP client declared the queue on the source queue manager.
     ///
     /// If not, the move is refused when the queue at the destination is AMQP-declared, because that

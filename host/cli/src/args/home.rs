@@ -36,7 +36,7 @@ pub(crate) struct MoveQueueArgs {
     /// Move the queue even if its plugin already has state at the destination, and use that state
     #[arg(long)]
     pub(crate) reuse_state: bool,
-    /// Allow a cancel that reorders messages, or a move that could reorder a backout queue
+    /// Allow a cancel that reorders messages, or a move that could reorder outputs or failures
     #[arg(long)]
     pub(crate) allow_reorder: bool,
     /// Return as soon as the move has started

@@ -28,6 +28,7 @@ use crate::queues::departed_keys::doubt_keys_of_departed;
 use crate::scheduler::consumed::consumed_row;
 use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 use crate::scheduler::homes::mover::{call, exchange};
+use crate::scheduler::homes::output_homes::other_route;
 
 /// The maximum time that a client's put is held back during the final switchover of a queue that is
 /// moving to another queue manager.
@@ -298,7 +299,13 @@ impl Homes<'_> {
                      \"get\" and \"browse\" on the queue"
                 )))
             }
-            HomeRequest::Check(queue, needs) => self.check_arrival(from, &queue, needs).await,
+            HomeRequest::Check(queue, needs) => {
+                let homes = needs.precautions.as_ref().map(|it| &it.output_homes);
+                match homes.and_then(|it| other_route(shared, rights, it)) {
+                    Some(why) => Ok(HomeAnswer::Refused(why)),
+                    None => self.check_arrival(from, &queue, needs).await,
+                }
+            }
             HomeRequest::Step(queue, record, step) => {
                 self.receive_step(rights, from, queue, record, step).await
             }
@@ -343,6 +350,9 @@ impl Homes<'_> {
                 return Err(malformed());
             }
             MoveStep::Part(shipped, cargo) => {
+                if let Some(why) = other_route(shared, rights, &cargo.output_homes) {
+                    return Ok(HomeAnswer::Waits(why));
+                }
                 let mut unit = unpack(cargo)?;
                 dead_letters = ReceivedDeadLetters::record(shared, &mut unit);
                 MoveStep::Part(shipped, unit)

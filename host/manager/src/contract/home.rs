@@ -2,7 +2,7 @@
 //! not change, and a new field needs a default.
 
 pub use oncue_api_types::{HomeView, MoveView};
-use oncue_core::home::{Move, MovePhase, Needs, Safeguards};
+use oncue_core::home::{Move, MovePhase, Needs, OutputHomes, Safeguards};
 use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
@@ -34,8 +34,8 @@ pub struct MoveOrder {
     /// the queue's handler. The handler will use that state, which may be outdated.
     pub reuse_state: bool,
     /// Whether to cancel a move even though messages may have reached the destination. Those
-    /// messages return behind the ones that stayed. Also allows a move after which later failures
-    /// could overtake earlier ones on a backout queue.
+    /// messages return behind the ones that stayed. Also allows a move after which later outputs
+    /// or failures could overtake earlier ones.
     pub allow_reorder: bool,
     /// Whether to skip the transfer, and only change the local definition to say that the
     /// destination manager stores the queue. No other queue manager is contacted, and any move in
@@ -101,6 +101,9 @@ pub struct Cargo {
     /// too is set only in [`MoveStep::Keys`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduled_until: Option<Timestamp>,
+    /// Set only in [`MoveStep::Part`], because another queue can move after the first check.
+    #[serde(default, skip_serializing_if = "OutputHomes::is_empty")]
+    pub output_homes: OutputHomes,
 }
 
 /// Identifies a message of a queue that is being moved, by its original id and put time. The id
@@ -177,6 +180,8 @@ pub enum HomeOrder {
     Users(QueueName, Told<Option<String>>),
     /// Asks up to which time the runs of the queue's schedule are complete.
     ScheduledUntil(QueueName, Told<Option<Timestamp>>),
+    /// Returns the recorded homes of the queues that receive the queue's outputs and failures.
+    OutputHomes(QueueName, Answer<Result<OutputHomes, ApiError>>),
     /// Continues the schedule of an arriving queue after the given time.
     AdoptSchedule(QueueName, Timestamp, Told<()>),
     /// Updates the state of an outgoing queue move. The fields are:

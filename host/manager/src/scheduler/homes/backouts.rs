@@ -5,7 +5,7 @@
 
 use oncue_core::home::{Move, PART_MESSAGES};
 use oncue_core::message::Message;
-use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::unit_of_work::Unit;
 use oncue_store::StoreError;
@@ -86,30 +86,4 @@ pub(super) fn misordering(
     let mut puts = part.puts.iter();
     let has_failures = puts.any(|it| it.header.group.is_some() && it.dead_letter.is_some());
     (record.keeps_order && has_failures).then(|| overtaking_backouts(catalog, queue))?
-}
-
-/// Returns the home that this manager has recorded for the backout queue of `entry`, if any.
-pub(super) fn backout_home(catalog: &Catalog, entry: &QueueEntry) -> Option<ManagerName> {
-    let backout = catalog
-        .queues
-        .get(entry.attributes.backout_queue.as_ref()?)?;
-    backout.attributes.home.clone()
-}
-
-/// Returns why `entry` may not move here if its source sends failed messages to `theirs`, but this
-/// manager sends them elsewhere. Earlier failures could then still be on the longer route.
-pub(super) fn other_backout_route(
-    catalog: &Catalog,
-    entry: &QueueEntry,
-    theirs: Option<&ManagerName>,
-) -> Option<String> {
-    let (theirs, own) = (theirs?, backout_home(catalog, entry)?);
-    (own != *theirs).then(|| {
-        format!(
-            "the home of the backout queue is \"{own}\", but the source has recorded \"{theirs}\", \
-             so later failures could overtake earlier ones. While the channels are idle, correct \
-             the outdated home attribute. If the order of failed messages does not matter, repeat \
-             the command with --allow-reorder"
-        )
-    })
 }

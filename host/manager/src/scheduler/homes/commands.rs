@@ -11,6 +11,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::RecordKind;
 use oncue_store::Recovered;
 
+use super::output_homes::output_homes;
 use super::{MoveRow, ROW_PREFIX, holds, mover, note_shipment};
 use crate::contract::error::ApiError;
 use crate::contract::home::HomeOrder;
@@ -43,6 +44,13 @@ impl Manager {
             }
             HomeOrder::ScheduledUntil(queue, answer) => {
                 answering(Ok(at_once(self.schedules.done_until(&queue))), answer)
+            }
+            HomeOrder::OutputHomes(queue, answer) => {
+                let entry = cx.catalog.queue(&queue);
+                answering(
+                    entry.map(|it| at_once(output_homes(&cx.catalog, it))),
+                    answer,
+                )
             }
             HomeOrder::AdoptSchedule(queue, last, answer) => {
                 answering(Ok(self.adopt_schedule(queue, last)), answer)

@@ -26,6 +26,7 @@ mod forwarding;
 pub(super) mod holds;
 mod leaving;
 pub(crate) mod mover;
+pub(crate) mod output_homes;
 mod precautions;
 mod restarts;
 mod restored;

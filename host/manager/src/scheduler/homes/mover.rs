@@ -8,7 +8,7 @@ use std::time::Duration;
 use oncue_core::canary::canary;
 use oncue_core::channel::StopCause;
 use oncue_core::channel::envelope::{self, Envelope};
-use oncue_core::home::{Move, MovePhase, PART_MESSAGES, Rounds};
+use oncue_core::home::{Move, MovePhase, OutputHomes, PART_MESSAGES, Rounds};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_store::{Browsed, MessageState, StoreError};
@@ -213,7 +213,8 @@ impl Mover {
                 (step, last_key) = self.keys(after).await?;
                 step
             }
-            _ => self.part()?,
+            _ if record.keeps_order => self.part(self.ask(HomeOrder::OutputHomes).await?)?,
+            _ => self.part(OutputHomes::new())?,
         };
         let part = self.send(record, step).await?;
         match (record.phase, &part) {
@@ -333,8 +334,9 @@ impl Mover {
         self.shared.depth(&self.queue)
     }
 
-    fn part(&self) -> Result<MoveStep<Cargo>, MoveDelay> {
+    fn part(&self, output_homes: OutputHomes) -> Result<MoveStep<Cargo>, MoveDelay> {
         let (mut shipped, mut cargo, mut bytes) = (Vec::new(), Cargo::default(), 0);
+        cargo.output_homes = output_homes;
         let store = &self.shared.store;
         for found in store.earliest(&self.queue, PART_MESSAGES, BATCH_BYTES)? {
             let header = &found.message.header;

@@ -6,17 +6,16 @@ use std::collections::BTreeSet;
 use oncue_core::canary::canary;
 use oncue_core::definition::{ProcessAttributes, QueueAttributes, TargetAttributes};
 use oncue_core::home::{
-    Precautions, Safeguard, Safeguards, attribute_values, process_values, publish_routes,
-    required_changes, required_process_changes,
+    OutputHomes, Precautions, Safeguard, Safeguards, attribute_values, process_values,
+    publish_routes, required_changes, required_process_changes,
 };
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::gate::Control;
 use oncue_store::StoreError;
 
-use super::backouts::{
-    backout_home, has_grouped_failures, other_backout_route, overtaking_backouts,
-};
+use super::backouts::{has_grouped_failures, overtaking_backouts};
+use super::output_homes::output_homes;
 use crate::contract::home::MoveOrder;
 use crate::contract::plugin::{PINNED, PluginState};
 use crate::queues::ManagerState;
@@ -174,11 +173,6 @@ pub(super) fn unmet_precautions(
         })
         .collect();
     unmet.extend(missing_routes(catalog, entry, from, wanted));
-    unmet.extend(other_backout_route(
-        catalog,
-        entry,
-        wanted.backout_home.as_ref(),
-    ));
     if wanted.has_ordered_failures {
         unmet.extend(overtaking_backouts(catalog, &entry.name));
     }
@@ -225,7 +219,10 @@ pub(super) fn describe(
         reuses_state: order.reuse_state,
         has_ordered_failures: !order.allow_reorder
             && has_grouped_failures(&catalog.shared, &entry.name)?,
-        backout_home: backout_home(catalog, entry).filter(|_| !order.allow_reorder),
+        output_homes: match order.allow_reorder {
+            true => OutputHomes::new(),
+            false => output_homes(catalog, entry),
+        },
         is_declared: is_declared(&catalog.shared, &entry.name),
         attributes: attribute_values(&effective_attributes(targets, entry)),
         process: process_of(catalog, entry)

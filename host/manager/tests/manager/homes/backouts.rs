@@ -109,3 +109,25 @@ fn a_queue_does_not_move_between_managers_that_name_other_homes_for_its_backout_
     net.at[C].define("q", &[("home", "b")]);
     net.wait(order()).unwrap();
 }
+
+#[test]
+fn a_move_halts_if_an_output_queue_gets_another_home_meanwhile() {
+    let mut net = Net::new();
+    for site in [B, C] {
+        net.at[site].plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+        net.at[site].define("in", &[("home", "c"), ("trigger", "none")]);
+    }
+    net.at[C].put("in", "m");
+    let handle = net.at[C].handle.clone();
+    let order = |order| handle.homes().move_queue(name("in"), order);
+    net.wait(order(to(B))).unwrap();
+    net.cut = Some((C, B));
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.home(B).is_here);
+    net.cut = None;
+    net.run(20);
+    let view = handle.homes().get(&name("in")).unwrap();
+    assert!(view.sentence.contains("as the home of queue"), "{view:?}");
+    net.wait(order(cancel(B))).unwrap();
+    net.until(|net| net.at[B].depth("in") == 1);
+}
