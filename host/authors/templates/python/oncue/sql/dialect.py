@@ -116,7 +116,7 @@ def _without_domain(kind: Any) -> Any:
         return kind
     # Without a length, CHAR means CHAR(1).
     if isinstance(base_type, (types.CHAR, types.NCHAR)):
-        base_type = types.Text()
+        base_type = types.CHAR(base_type.length or 1)
     elif not getattr(base_type, "length", None):
         return kind
     return base_type if element is kind else ARRAY(base_type)
