@@ -181,7 +181,7 @@ pub enum HomeOrder {
     /// Asks up to which time the runs of the queue's schedule are complete.
     ScheduledUntil(QueueName, Told<Option<Timestamp>>),
     /// Returns the recorded homes of the queues that receive the queue's outputs and failures.
-    OutputHomes(QueueName, Answer<Result<OutputHomes, ApiError>>),
+    OutputHomes(QueueName, Told<OutputHomes>),
     /// Continues the schedule of an arriving queue after the given time.
     AdoptSchedule(QueueName, Timestamp, Told<()>),
     /// Updates the state of an outgoing queue move. The fields are:
