@@ -4,16 +4,15 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::declared::DeathReason;
 use oncue_core::message::{Body, Message};
 use oncue_core::message_limits::metadata_bytes;
 use oncue_core::names::QueueName;
-use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
-use super::DeclaredQueues;
+use super::{DeclaredQueue, DeclaredQueues};
 use crate::queues::QueueState;
 
 /// The maximum number of messages in the discard backlog. The backlog holds messages that have been
@@ -56,27 +55,57 @@ impl Discard {
     }
 }
 
+/// Counts one queue's messages from entering the backlog until they are removed or return to the
+/// queue.
+#[derive(Debug, Default)]
+pub(super) struct DiscardCounts {
+    begun: AtomicU64,
+    ended: AtomicU64,
+    /// The pending discards that have a group. Each hides the rest of it from the length limit.
+    grouped: AtomicU64,
+}
+
+impl DiscardCounts {
+    /// Returns a number with which [`Self::has_reached`] waits for the discards begun so far.
+    pub(super) fn begun(&self) -> u64 {
+        self.begun.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn has_reached(&self, begun: u64) -> bool {
+        self.ended.load(Ordering::SeqCst) >= begun
+    }
+
+    pub(super) fn has_grouped(&self) -> bool {
+        self.grouped.load(Ordering::SeqCst) > 0
+    }
+}
+
 impl QueueState {
-    /// Notes that a grouped message from the backlog has been removed or has returned to the queue.
-    pub(crate) fn end_grouped_discard(&self) {
-        if let Some(declared) = &self.declared {
-            declared.grouped_discards.fetch_sub(1, Ordering::SeqCst);
+    fn begin_discard(&self, has_group: bool) {
+        if let Some(DeclaredQueue {
+            pending_discards: discards,
+            ..
+        }) = self.declared.as_deref()
+        {
+            discards.begun.fetch_add(1, Ordering::SeqCst);
+            discards
+                .grouped
+                .fetch_add(has_group.into(), Ordering::SeqCst);
         }
     }
 
-    /// Notes that a discard has failed, and will have been retried by the time `until`.
-    pub(crate) fn note_postponed_discard(&self, until: Timestamp) {
-        if let Some(declared) = &self.declared {
-            declared.postponed_until.store(until.0, Ordering::SeqCst);
+    /// Notes that a message from the backlog has been removed or has returned to the queue.
+    pub(crate) fn end_discard(&self, has_group: bool) {
+        if let Some(DeclaredQueue {
+            pending_discards: discards,
+            ..
+        }) = self.declared.as_deref()
+        {
+            discards.ended.fetch_add(1, Ordering::SeqCst);
+            discards
+                .grouped
+                .fetch_sub(has_group.into(), Ordering::SeqCst);
         }
-    }
-
-    pub(super) fn has_postponed_discards(&self, now: Timestamp) -> bool {
-        (self.declared.as_ref()).is_some_and(|it| now.0 < it.postponed_until.load(Ordering::SeqCst))
-    }
-
-    pub(super) fn has_grouped_discards(&self) -> bool {
-        (self.declared.as_ref()).is_some_and(|it| it.grouped_discards.load(Ordering::SeqCst) > 0)
     }
 }
 
@@ -92,11 +121,7 @@ impl DeclaredQueues {
     pub(crate) fn add_to_backlog(&self, discards: impl IntoIterator<Item = Discard>) {
         let mut backlog = self.backlog.lock();
         for discard in discards {
-            if let (Some(declared), Some(_)) =
-                (&discard.queue.declared, &discard.message.header.group)
-            {
-                declared.grouped_discards.fetch_add(1, Ordering::SeqCst);
-            }
+            (discard.queue).begin_discard(discard.message.header.group.is_some());
             backlog.bytes += discard.bytes();
             backlog.discards.push_back(discard);
         }

@@ -109,11 +109,7 @@ pub(crate) struct DeclaredQueue {
     pub(super) last_empty_get: AtomicU64,
     /// Whether messages have been put with a time to live of at most [`SHORT_TTL`].
     has_short_ttl: AtomicBool,
-    /// The number of grouped messages that are claimed for a discard. Each hides the rest of its
-    /// group from the length limit.
-    grouped_discards: AtomicU64,
-    /// The [`Timestamp`] until which a discard counts as postponed.
-    postponed_until: AtomicU64,
+    pending_discards: backlog::DiscardCounts,
     limit: Option<Arc<Limit>>,
     /// Tracks the queue's size against the quota of the access token that declared it. This is
     /// `None` unless the queue is exclusive and server-named.
@@ -132,8 +128,7 @@ impl DeclaredQueue {
         let has_short_ttl = arguments.message_ttl.is_some_and(|ttl| ttl <= SHORT_TTL);
         Box::new(Self {
             limit: arguments.is_limited().then(|| Limit::new(counts)),
-            grouped_discards: AtomicU64::new(0),
-            postponed_until: AtomicU64::new(0),
+            pending_discards: backlog::DiscardCounts::default(),
             unsettled: unsettled::UnsettledDeliveries::default(),
             declaration,
             token,

@@ -241,29 +241,32 @@ impl ManagerState {
     /// # Errors
     /// `queue-moving` or `store-busy` if some of them are still waiting to be dead-lettered.
     pub(crate) async fn claim_overflow(&self, queue: &Arc<QueueState>) -> Result<(), ApiError> {
-        if !queue.dead_letters_overflow() {
+        let declared = queue.declared.as_deref();
+        let Some(declared) = declared.filter(|_| queue.dead_letters_overflow()) else {
             return Ok(());
-        }
-        let (mut was_blocked, began) = (false, self.now());
+        };
+        let (discards, began) = (&declared.pending_discards, self.now());
+        let (mut was_blocked, mut awaited) = (false, None);
         while self.now().since(began) < PURGE_TIMEOUT {
-            let was_hidden = queue.has_grouped_discards();
-            let is_pending = self.drop_head(queue) || was_hidden || queue.has_grouped_discards();
-            // A restart would return postponed messages to a queue that then has room for them.
-            if !is_pending && !queue.has_postponed_discards(self.now()) {
+            let was_hidden = discards.has_grouped();
+            let is_claimed = !self.drop_head(queue) && !was_hidden && !discards.has_grouped();
+            // A restart would return claimed messages to a queue that then has room for them.
+            if is_claimed && discards.has_reached(*awaited.get_or_insert(discards.begun())) {
                 return Ok(());
             }
             was_blocked |= self.homes.holds_any_puts();
             self.clock.sleep(BACKLOG_PAUSE).await;
         }
         let has_unclaimed =
-            queue.has_grouped_discards() || self.declared.is_backlog_full(DeathReason::MaxLength);
+            discards.has_grouped() || self.declared.is_backlog_full(DeathReason::MaxLength);
         if self.must_drop_overflow(queue) {
             if has_unclaimed {
                 self.note_dropped_overflow(queue);
             }
             return Ok(());
         }
-        let (code, cause) = match (was_blocked, has_unclaimed) {
+        let is_pending = has_unclaimed || awaited.is_some_and(|it| !discards.has_reached(it));
+        let (code, cause) = match (was_blocked, is_pending) {
             (true, _) => (Code::QueueMoving, "a destination may be moving"),
             (false, true) => (
                 Code::StoreBusy,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use oncue_core::declared::DeathReason;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
-use oncue_core::time::{Millis, Timestamp};
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
 use crate::queues::declared::Discard;
@@ -20,9 +20,6 @@ const RETRY_MESSAGES: usize = 256;
 
 /// The size at which no more messages are read for one new attempt, in bytes.
 const RETRY_BYTES: u64 = 1 << 20;
-
-/// The time that a new attempt is assumed to take, in milliseconds.
-const RETRY_GRACE: Millis = 2_000;
 
 /// A [`Discard`] without the message's contents.
 pub(super) struct Claim {
@@ -40,9 +37,7 @@ impl Claim {
 
     /// Notes that the message has been removed, or has returned to its queue.
     pub(super) fn end(self) {
-        if self.has_group {
-            self.queue.end_grouped_discard();
-        }
+        self.queue.end_discard(self.has_group);
     }
 
     /// Returns the message to its queue.
@@ -80,7 +75,6 @@ impl Postponed {
 
     /// Adds a message whose discard has failed. Its queue is not retried before `until`.
     pub(super) fn add(&mut self, claim: Claim, until: Timestamp) {
-        claim.queue.note_postponed_discard(until.after(RETRY_GRACE));
         let claims = BTreeMap::new();
         let entry = self.0.entry(claim.queue.name.clone());
         let waiting = entry.or_insert(Waiting { until, claims });

@@ -56,13 +56,13 @@ fn overflowing(group: Option<&str>) -> (Net, Vec<String>) {
         };
         net.at[A].put_with("short", body, options);
     }
-    net.at[A].advance(100);
     (net, bodies)
 }
 
 #[test]
 fn messages_that_overflow_during_the_switch_are_not_delivered() {
     let (mut net, bodies) = overflowing(None);
+    net.at[A].advance(100);
     let handle = net.at[A].handle.clone();
     for expected in [2, 0] {
         let request = GetRequest {
