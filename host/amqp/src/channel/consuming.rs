@@ -390,6 +390,12 @@ impl Consuming {
         self.receiver.is_stalled()
     }
 
+    /// Has the unacknowledged deliveries saved if their queue is deleted, because the client may
+    /// have rejected them.
+    pub(super) fn note_unread_outcomes(&self) {
+        self.receiver.note_unread_outcomes();
+    }
+
     /// Commits an AMQP transaction. Applies the staged acknowledgements and rejections, and
     /// publishes `messages`, in one unit of work.
     pub(super) async fn commit(&mut self, messages: Vec<Routed>) -> Result<Vec<Published>> {

@@ -17,10 +17,13 @@ mod queues;
 mod refusal;
 mod transaction;
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use oncue_manager::contract::consumer::Outcome;
 use oncue_service::operations::QueueOwner;
+use tokio::time::{sleep, timeout};
 
 use self::consuming::Consuming;
 use self::publishing::Publishing;
@@ -103,6 +106,10 @@ impl Context {
     }
 }
 
+/// How long publishes may keep a channel from reading rejections before its deliveries are
+/// protected from a deletion of their queue.
+const UNREAD_TIME: Duration = Duration::from_millis(250);
+
 struct Channel {
     context: Context,
     publishing: Publishing,
@@ -124,6 +131,10 @@ impl Channel {
                 event = inbox.recv(), if has_room => Some(event),
                 reported = self.publishing.report_next() => reported.map(|()| None)?,
                 delivered = self.consuming.deliver_next() => delivered.map(|()| None)?,
+                () = sleep(UNREAD_TIME), if !has_room => {
+                    self.consuming.note_unread_outcomes();
+                    None
+                }
             };
             let mut handled = 0;
             while let Some(event) = next.take() {
@@ -171,10 +182,19 @@ impl Channel {
         }
     }
 
+    async fn wait_for_publishes(&mut self) -> Result {
+        let mut reported = pin!(self.publishing.report_all());
+        if let Ok(result) = timeout(UNREAD_TIME, reported.as_mut()).await {
+            return result;
+        }
+        self.consuming.note_unread_outcomes();
+        reported.await
+    }
+
     /// Waits until the earlier publishes and acknowledgements have taken effect.
     async fn catch_up(&mut self) -> Result {
         self.submit();
-        self.publishing.report_all().await?;
+        self.wait_for_publishes().await?;
         self.submit_acks();
         self.consuming.submitted().await
     }
@@ -207,7 +227,7 @@ impl Channel {
         };
         // The message reappears on a queue, so it must keep its order among the publishes.
         self.publishing.submit();
-        self.publishing.report_all().await?;
+        self.wait_for_publishes().await?;
         // Rejections must not pile up while the store has no room for their dead letters.
         if self.consuming.is_stalled() {
             self.submit_acks();

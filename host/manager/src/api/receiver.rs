@@ -355,10 +355,15 @@ impl Receiver {
     pub fn poll_flushed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let settled = self.mailbox.poll_settled(cx);
         if settled.is_pending() && self.mailbox.is_stalled() {
-            // The caller reads no further rejections while it waits.
-            self.unacked.values().for_each(Held::save_from_deletion);
+            self.note_unread_outcomes();
         }
         settled
+    }
+
+    /// Notes that the caller is waiting for a slow write, and reads no rejections meanwhile. A
+    /// deletion of a queue with a dead-letter exchange then saves the unacknowledged deliveries.
+    pub fn note_unread_outcomes(&self) {
+        self.unacked.values().for_each(Held::save_from_deletion);
     }
 
     /// Returns whether a write from [`Self::flush`] or [`Self::commit_routed`] is being retried.

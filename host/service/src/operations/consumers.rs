@@ -195,6 +195,12 @@ impl Receiver {
         self.inner.is_stalled()
     }
 
+    /// Has a deletion save the unacknowledged deliveries, because the caller cannot read their
+    /// rejections for now.
+    pub fn note_unread_outcomes(&self) {
+        self.inner.note_unread_outcomes();
+    }
+
     /// Requeues all unacknowledged messages. Messages already passed to [`Self::settle`] are not
     /// affected, even if their outcome has not been written yet.
     pub fn recover(&mut self) {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::message::Sequence;
 
-use crate::queues::QueueState;
+use crate::queues::{ManagerState, QueueState};
 
 #[derive(Debug, Default)]
 pub(crate) struct UnsettledDeliveries {
@@ -31,6 +31,20 @@ impl QueueState {
         {
             let end = message.0.saturating_add(1);
             declared.unsettled.end.fetch_max(end, Ordering::SeqCst);
+        }
+    }
+}
+
+impl ManagerState {
+    /// Makes the deletions that a start begins save their messages, if the host stopped while a
+    /// move was blocking puts. It has forgotten which of them were rejected.
+    pub(crate) fn save_after_interrupted_switch(&self) {
+        if self.homes.holds_any_puts() {
+            self.each_queue_state(|queue| {
+                if queue.is_deleting() {
+                    queue.save_from_deletion(Sequence(u64::MAX));
+                }
+            });
         }
     }
 }

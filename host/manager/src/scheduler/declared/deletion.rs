@@ -320,8 +320,8 @@ impl Deletion {
             "Either it arrived after a deletion with if-empty had found the queue empty, or a \
              store repair may have caused the deletion by mistake"
         } else if declared.is_some_and(|it| it.unsettled.may_include(message)) {
-            "A consumer may have rejected it while the store had no room or a dead-letter \
-             destination was moving"
+            "A consumer may have rejected it while the store was full or slow, or while a \
+             queue was moving"
         } else {
             return Disposition::Remove;
         };

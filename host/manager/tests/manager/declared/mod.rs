@@ -44,7 +44,11 @@ fn exclusive() -> Declaration {
     Declaration::new(true, true, false, []).unwrap()
 }
 
-fn new_queue(queue: &str, declaration: Declaration, connection: &Connection) -> NewQueue {
+pub(crate) fn new_queue(
+    queue: &str,
+    declaration: Declaration,
+    connection: &Connection,
+) -> NewQueue {
     NewQueue {
         name: name(queue),
         declaration,
@@ -57,7 +61,7 @@ fn new_queue(queue: &str, declaration: Declaration, connection: &Connection) -> 
     }
 }
 
-fn create(rig: &mut Rig, queue: NewQueue) -> Result<bool, ApiError> {
+pub(crate) fn create(rig: &mut Rig, queue: NewQueue) -> Result<bool, ApiError> {
     let handle = rig.handle.clone();
     rig.ask(async move { handle.declared().create(queue).await })
 }

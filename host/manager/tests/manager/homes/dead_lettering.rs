@@ -3,6 +3,7 @@
 use std::task::{Context, Waker};
 
 use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::declared::Declaration;
 use oncue_core::home::MovePhase;
 use oncue_manager::api::GetRequest;
 use oncue_manager::contract::consumer::Outcome;
@@ -11,6 +12,7 @@ use oncue_manager::contract::port::PutOptions;
 
 use super::{A, B, Net, refused, to};
 use crate::channels::DEAD;
+use crate::declared::{create, new_queue};
 use crate::subscriptions::open;
 use crate::values::name;
 
@@ -170,4 +172,19 @@ fn a_deletion_saves_a_message_whose_dead_letter_destination_is_moving() {
 #[test]
 fn a_deletion_saves_the_deliveries_of_a_channel_that_waits_for_a_rejection() {
     assert_eq!(saved_by_deletion(Outcome::Reject, true), ["1", "2"]);
+}
+
+#[test]
+fn a_restart_during_the_switch_saves_the_messages_of_a_non_durable_queue() {
+    let mut net = Net::new();
+    let arguments = [("x-dead-letter-exchange", Text(""))];
+    let declaration = Declaration::new(false, false, false, arguments).unwrap();
+    let queue = new_queue("in", declaration, &Connection::default());
+    create(&mut net.at[A], queue).unwrap();
+    net.at[A].put("in", "m");
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.phase(A) == Some(MovePhase::Switching));
+    net.crash(A);
+    net.run(2);
+    assert_eq!(net.at[A].bodies(DEAD), ["m"]);
 }
