@@ -190,7 +190,7 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
     let zoned = "SELECT $1 AT TIME ZONE 'Europe/Berlin' = timestamptz '2026-01-31 11:00Z'";
     let noon_text = "text:2026-01-31T12:00:00Z";
     let single = "SELECT ($1 * 0.5::real)::numeric = 1234567";
-    let fallback = "SELECT coalesce($1, 0.5::real)::numeric = 1234567.89 AND $1 > 0";
+    let fallback = "SELECT $1 + 1::real > 0 AND coalesce($1, 0.5::real)::numeric = 1234567.89";
     let reused = "SELECT $1 * interval '1 day' > '1 hour' AND 0.3 + $1 - 1 = 0.3";
     for (sql, value, cast) in [
         ("SELECT 1000 / $1 > 333", "numeric:3", "$1::numeric"),

@@ -182,7 +182,9 @@ fn advice(
     };
     let cast = match misread {
         // In `coalesce` or `CASE`, an integer or a `numeric` would become a `real` too.
-        _ if read_as == "real" && usage.position == Position::Other => "float8",
+        _ if read_as == "real" && (usage.position == Position::Other || usage.is_reused()) => {
+            "float8"
+        }
         Scalar::Text(text) if elements(text).any(is_timestamp) => "timestamptz",
         other => sql_type(other).unwrap_or("numeric"),
     };
