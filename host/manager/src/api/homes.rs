@@ -28,7 +28,7 @@ use crate::queues::departed_keys::doubt_keys_of_departed;
 use crate::scheduler::consumed::consumed_row;
 use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 use crate::scheduler::homes::mover::{call, exchange};
-use crate::scheduler::homes::output_homes::other_route;
+use crate::scheduler::homes::output_homes::overtaking_outputs;
 
 /// The maximum time that a client's put is held back during the final switchover of a queue that is
 /// moving to another queue manager.
@@ -301,7 +301,8 @@ impl Homes<'_> {
             }
             HomeRequest::Check(queue, needs) => {
                 let homes = needs.precautions.as_ref().map(|it| &it.output_homes);
-                match homes.and_then(|it| other_route(shared, rights, it)) {
+                let found = homes.map(|it| overtaking_outputs(shared, (from, rights), it));
+                match found.transpose()?.flatten() {
                     Some(why) => Ok(HomeAnswer::Refused(why)),
                     None => self.check_arrival(from, &queue, needs).await,
                 }
@@ -350,7 +351,8 @@ impl Homes<'_> {
                 return Err(malformed());
             }
             MoveStep::Part(shipped, cargo) => {
-                if let Some(why) = other_route(shared, rights, &cargo.output_homes) {
+                if let Some(why) = overtaking_outputs(shared, (from, rights), &cargo.output_homes)?
+                {
                     return Ok(HomeAnswer::Waits(why));
                 }
                 let mut unit = unpack(cargo)?;

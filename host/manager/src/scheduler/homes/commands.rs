@@ -47,10 +47,8 @@ impl Manager {
             }
             HomeOrder::OutputHomes(queue, answer) => {
                 let entry = cx.catalog.queue(&queue);
-                answering(
-                    entry.map(|it| at_once(output_homes(&cx.catalog, it))),
-                    answer,
-                )
+                let homes = entry.and_then(|it| output_homes(&cx.catalog, it));
+                answering(homes.map(at_once), answer)
             }
             HomeOrder::AdoptSchedule(queue, last, answer) => {
                 answering(Ok(self.adopt_schedule(queue, last)), answer)

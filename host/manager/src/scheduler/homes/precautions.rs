@@ -16,6 +16,7 @@ use oncue_store::StoreError;
 
 use super::backouts::{has_grouped_failures, overtaking_backouts};
 use super::output_homes::output_homes;
+use crate::contract::error::ApiError;
 use crate::contract::home::MoveOrder;
 use crate::contract::plugin::{PINNED, PluginState};
 use crate::queues::ManagerState;
@@ -212,7 +213,7 @@ pub(super) fn describe(
     targets: &Targets,
     entry: &QueueEntry,
     order: &MoveOrder,
-) -> Result<Precautions, StoreError> {
+) -> Result<Precautions, ApiError> {
     Ok(Precautions {
         safeguards: safeguards_of(catalog, targets, entry),
         version: held_version(catalog, entry),
@@ -221,7 +222,7 @@ pub(super) fn describe(
             && has_grouped_failures(&catalog.shared, &entry.name)?,
         output_homes: match order.allow_reorder {
             true => OutputHomes::new(),
-            false => output_homes(catalog, entry),
+            false => output_homes(catalog, entry)?,
         },
         is_declared: is_declared(&catalog.shared, &entry.name),
         attributes: attribute_values(&effective_attributes(targets, entry)),

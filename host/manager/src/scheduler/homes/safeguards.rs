@@ -184,7 +184,7 @@ pub(super) fn precautions_of(
             return Err(ApiError::restricted(Code::MoveRefused, summary, text));
         }
     }
-    Ok(precautions::describe(catalog, targets, entry, order)?)
+    precautions::describe(catalog, targets, entry, order)
 }
 
 /// Fails if `queue` cannot move to another manager because a dead letter is blocking one of its

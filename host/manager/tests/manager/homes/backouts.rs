@@ -1,6 +1,7 @@
 //! A move keeps the order of a group on a backout queue.
 
 use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::status::VisibleQueues;
 
 use super::{A, B, C, Net, cancel, refused, to};
 use crate::values::{name, retry};
@@ -130,4 +131,13 @@ fn a_move_halts_if_an_output_queue_gets_another_home_meanwhile() {
     assert!(view.sentence.contains("as the home of queue"), "{view:?}");
     net.wait(order(cancel(B))).unwrap();
     net.until(|net| net.at[B].depth("in") == 1);
+}
+
+#[test]
+fn a_move_is_refused_if_the_token_may_not_compare_a_third_home() {
+    let mut net = Net::new();
+    net.define("failed", &[("home", "c")]);
+    net.define("q", &[("backout-queue", "failed")]);
+    net.rights.queues = VisibleQueues::by(|it| it.as_str() == "q");
+    refused(net.order(A, to(B)), "cannot be compared");
 }

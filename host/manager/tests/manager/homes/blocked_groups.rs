@@ -85,3 +85,26 @@ fn a_sender_keeps_the_queue_while_a_dead_letter_blocks_one_of_its_groups() {
         .ask(handle.queues().delete(name("q"), false))
         .unwrap();
 }
+
+#[test]
+fn a_queue_does_not_move_past_a_blocked_group_of_its_backout_queue() {
+    for (from, destination) in [(B, C), (C, A)] {
+        let mut net = Net::new();
+        let home = super::NAMES[from];
+        net.define("in", &[("home", home), ("backout-queue", "q")]);
+        if from == B {
+            block_outgoing_group(&mut net);
+        } else {
+            net.at[A].define("q", &[("max-message-length", "1")]);
+            let options = PutOptions {
+                group: Some("g".to_owned()),
+                ..PutOptions::default()
+            };
+            net.at[C].put_with("q", "too long", options);
+            net.finish();
+        }
+        let handle = net.at[from].handle.clone();
+        let moved = net.wait(handle.homes().move_queue(name("in"), to(destination)));
+        refused(moved, "blocks a message group of queue \"q\"");
+    }
+}
