@@ -38,6 +38,9 @@ pub(crate) struct DeletionMark {
     ///
     /// See [`DeclaredQueue::deletable`].
     pub(crate) deletable: Option<Vec<Sequence>>,
+    /// The newest message that the deletion must save, because a consumer may have rejected it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unsettled: Option<Sequence>,
 }
 
 pub(crate) fn row_name(queue: &QueueName) -> String {
@@ -102,7 +105,10 @@ impl ManagerState {
         let row = DeclaredRow {
             declaration: declared.declaration.clone(),
             token: declared.token.clone(),
-            deletion: Some(DeletionMark { deletable }),
+            deletion: Some(DeletionMark {
+                deletable,
+                unsettled: declared.unsettled.newest(),
+            }),
         };
         self.submit_declared_row(queue, Some(&row))
     }

@@ -18,6 +18,15 @@ pub(crate) struct UnsettledDeliveries {
 }
 
 impl UnsettledDeliveries {
+    pub(crate) fn insert(&self, message: Sequence) {
+        self.end
+            .fetch_max(message.0.saturating_add(1), Ordering::SeqCst);
+    }
+
+    pub(super) fn newest(&self) -> Option<Sequence> {
+        self.end.load(Ordering::SeqCst).checked_sub(1).map(Sequence)
+    }
+
     pub(crate) fn may_include(&self, message: Sequence) -> bool {
         message.0 < self.end.load(Ordering::SeqCst)
     }
@@ -29,8 +38,7 @@ impl QueueState {
         if let Some(declared) = &self.declared
             && self.has_dead_letter_exchange()
         {
-            let end = message.0.saturating_add(1);
-            declared.unsettled.end.fetch_max(end, Ordering::SeqCst);
+            declared.unsettled.insert(message);
         }
     }
 }

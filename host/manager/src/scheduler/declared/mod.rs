@@ -197,6 +197,9 @@ impl DeclaredTable {
             if let Some(deletable) = mark.deletable {
                 declared.deletable.get_or_init(|| deletable);
             }
+            if let Some(newest) = mark.unsettled {
+                declared.unsettled.insert(newest);
+            }
             self.interrupted.insert(queue.clone());
         }
         Some(declared)

@@ -98,3 +98,24 @@ fn a_loss_on_a_full_store_is_still_reported_after_a_restart() {
     }
     assert!(rig.alarm("messages-dropped").is_some());
 }
+
+#[test]
+fn a_resumed_deletion_saves_the_deliveries_that_may_have_been_rejected() {
+    let (mut rig, store) = Rig::faulty();
+    declare(&mut rig, "q", &[TO_DEFAULT]);
+    rig.put("q", "a");
+    rig.put("q", "b");
+    let (handle, queue, by) = (rig.handle.clone(), name("q"), Connection::default());
+    let mut receiver = open(&mut rig);
+    receiver.get(&queue, false).unwrap().unwrap();
+    receiver.note_unread_outcomes();
+    store.stall();
+    let mut deletion = Box::pin(handle.declared().delete(&queue, DeleteIf::default(), &by));
+    assert!(rig.poll(&mut deletion).is_none());
+    rig.settle();
+    assert!(store.resume_one());
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.settle();
+    assert!(!is_stored(&rig, "q"));
+    assert_eq!(rig.bodies("oncue.dead-letter"), ["a"]);
+}

@@ -73,6 +73,12 @@ impl Settlement {
         while let Some((held, verdict, _)) = self.submitted.pop() {
             self.waiting.push_front((held, verdict));
         }
+        // A deletion stores these marks when it begins, in case the host stops before it ends.
+        for (held, verdict) in &self.waiting {
+            if held.owes_dead_letter(*verdict) {
+                held.save_from_deletion();
+            }
+        }
         self.reservations = Reservations::default();
         let clock = Arc::clone(&self.shared.clock);
         clock.sleep(pause).await;
@@ -121,12 +127,11 @@ impl Settlement {
         let Some(declaration) = queue.declaration() else {
             return false;
         };
-        // A receiver can close before the deletion of its queues begins, and the next start deletes
-        // the queues that do not outlive the host.
-        let is_stopping = self.shared.phase() >= Phase::Draining;
-        let is_ending = queue.is_deleting()
-            || (self.mailbox.is_closed() && (declaration.auto_delete || declaration.exclusive))
-            || (is_stopping && (declaration.exclusive || !declaration.durable));
+        // A receiver can close before the deletion of its queues begins. It also closes just before
+        // the host stops, and the next start deletes the queues that are not durable.
+        let is_leaving = self.mailbox.is_closed() || self.shared.phase() >= Phase::Draining;
+        let is_temporary = declaration.auto_delete || declaration.exclusive || !declaration.durable;
+        let is_ending = queue.is_deleting() || (is_leaving && is_temporary);
         is_ending && held.owes_dead_letter(verdict)
     }
 
