@@ -183,8 +183,8 @@ pub(crate) enum Loss {
     RedrivenExpired,
     /// A persistent message expired before a channel had delivered it.
     ExpiredInTransit,
-    /// The message was deleted with its queue, because a store write failed while the message was
-    /// being dead-lettered after a rejection.
+    /// A purge or a deletion removed the message, which exceeded the length limit, because a full
+    /// or damaged store could not dead-letter it.
     Unsaved,
     /// The message expired or was dropped by the queue's length limit because the host was slow to
     /// deliver it. A consumer had room for the message.

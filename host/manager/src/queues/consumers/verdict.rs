@@ -184,8 +184,8 @@ pub(super) fn decide(
 
 /// Returns an operation that moves a rejected message to the manager's dead-letter queue.
 ///
-/// Use this if the store has no space to copy the message to its dead-letter exchange. A move needs
-/// no copy.
+/// Use this if the store has no space to copy the message to its dead-letter exchange, or if a
+/// destination is moving. The operation needs no copy.
 #[cold]
 pub(super) fn keep_rejected(shared: &ManagerState, held: &Held) -> Disposition {
     let (queue, reason) = (held.queue().clone(), DeadLetterReason::Undeliverable);

@@ -93,7 +93,7 @@ pub(crate) struct DeclaredQueue {
     /// RPC reply queues leave it unset and get no warning, because clients abandon them routinely.
     pub(crate) deletion_cause: OnceLock<DeletionCause>,
     /// The messages that may be destroyed when the queue is deleted, in ascending order. All others
-    /// are dead-lettered. If unset, every message may be destroyed.
+    /// are dead-lettered. If unset, only `unsettled` protects a message.
     ///
     /// An `if-empty` deletion lists the unacknowledged messages, which its emptiness check ignores.
     /// The list is empty if the queue's declaration may be outdated (see `may_be_outdated`).

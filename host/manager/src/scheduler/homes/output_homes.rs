@@ -1,7 +1,8 @@
 //! Compares where the source and the destination of a move send the queue's outputs and failures.
 //!
 //! A manager with an outdated record sends them through an earlier home. If the other manager took
-//! another route, later messages could overtake those that are still on their way.
+//! another route, later messages could overtake those that are still on their way. They could
+//! also overtake a dead letter that blocks their group.
 
 use oncue_core::exchange::Destination;
 use oncue_core::home::OutputHomes;
