@@ -78,7 +78,6 @@ impl Manager {
         self.follow_wall_clock();
         Inheritance::pass_on(&self.shared);
         self.recover_moves(recovered)?;
-        self.shared.save_after_interrupted_switch();
         if let Some(bytes) = find(recovered, RecordKind::Host, RESTORED_ROW) {
             let mut staged = self.stage_restore(read(RecordKind::Host, RESTORED_ROW, bytes)?);
             staged.unit.records.extend(self.schedules.distrust_all());

@@ -263,6 +263,11 @@ impl ManagerState {
             if has_unclaimed {
                 self.note_dropped_overflow(queue);
             }
+            if !discards.has_reached(discards.begun()) {
+                tracing::warn!(queue = %queue.name,
+                    "a purge is skipping messages that wait to be dead-lettered. If the host \
+                     restarts before the store accepts them, they return to the queue");
+            }
             return Ok(());
         }
         let is_pending = has_unclaimed || awaited.is_some_and(|it| !discards.has_reached(it));

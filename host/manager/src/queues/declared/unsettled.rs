@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::message::Sequence;
 
-use crate::queues::{ManagerState, QueueState};
+use crate::queues::QueueState;
 
 #[derive(Debug, Default)]
 pub(crate) struct UnsettledDeliveries {
@@ -41,18 +41,10 @@ impl QueueState {
             declared.unsettled.insert(message);
         }
     }
-}
 
-impl ManagerState {
-    /// Makes the deletions that a start begins save their messages, if the host stopped while a
-    /// move was blocking puts. It has forgotten which of them were rejected.
-    pub(crate) fn save_after_interrupted_switch(&self) {
-        if self.homes.holds_any_puts() {
-            self.each_queue_state(|queue| {
-                if queue.is_deleting() {
-                    queue.save_from_deletion(Sequence(u64::MAX));
-                }
-            });
-        }
+    /// Makes a deletion of this queue save every message, if the queue has a dead-letter exchange.
+    /// A starting host cannot tell which messages were about to be dead-lettered when it stopped.
+    pub(crate) fn save_all_from_deletion(&self) {
+        self.save_from_deletion(Sequence(u64::MAX));
     }
 }

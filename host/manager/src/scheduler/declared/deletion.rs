@@ -255,12 +255,6 @@ impl Deletion {
         }
         let is_automatic = self.is_automatic;
         let is_kept = |id: MessageId| is_automatic && shared.awaits_acceptance(id);
-        let kept = claimed.iter().filter(|id| is_kept(**id)).count();
-        let is_routine =
-            !self.has_persistent && matches!(self.cause, Some(DeletionCause::OwnerClosed));
-        if let Some(cause) = self.cause.take_if(|_| kept < claimed.len() && !is_routine) {
-            shared.report_deleted_messages(&self.queue, cause, kept as u64);
-        }
         let settles = claimed.iter().map(|id| Settle {
             queue: name.clone(),
             sequence: id.sequence,
@@ -272,6 +266,12 @@ impl Deletion {
         let settles: Vec<Settle> = settles.collect();
         let is_removal = |it: &&Settle| matches!(it.disposition, Disposition::Remove);
         self.destroying = settles.iter().filter(is_removal).count() as u64;
+        let is_routine =
+            !self.has_persistent && matches!(self.cause, Some(DeletionCause::OwnerClosed));
+        if let Some(cause) = self.cause.take_if(|_| self.destroying > 0 && !is_routine) {
+            let kept = settles.len() as u64 - self.destroying;
+            shared.report_deleted_messages(&self.queue, cause, kept);
+        }
         let commit = shared.store.commit(settlement(owner, settles));
         let places = claimed.into_iter().map(|it| (name.clone(), it.sequence));
         Step::Clearing(commit, (owner, places.collect()))
@@ -320,8 +320,8 @@ impl Deletion {
             "Either it arrived after a deletion with if-empty had found the queue empty, or a \
              store repair may have caused the deletion by mistake"
         } else if declared.is_some_and(|it| it.unsettled.may_include(message)) {
-            "A consumer may have rejected it while the store was full or slow, or while a \
-             queue was moving"
+            "A consumer may have rejected it while the store was full or slow, while a \
+             queue was moving, or just before the host stopped"
         } else {
             return Disposition::Remove;
         };

@@ -233,6 +233,13 @@ impl DeclaredTable {
                          oncue.dead-letter. The messages are kept because a store repair may have \
                          reverted a durable queue to an older, non-durable declaration. Create the \
                          queue again, then redrive the messages");
+                } else if messages > 0 && queue.has_dead_letter_exchange() {
+                    queue.save_all_from_deletion();
+                    tracing::warn!(queue = %queue.name, messages,
+                        "deleting a non-durable or exclusive queue and moving its messages to \
+                         oncue.dead-letter. The queue has a dead-letter exchange, and consumers \
+                         may have rejected the messages just before the host stopped. Declare the \
+                         queue again and redrive the messages, or discard them");
                 } else if messages > 0 && !(declaration.exclusive && queue.name.is_server_named()) {
                     tracing::warn!(queue = %queue.name, messages,
                         "deleting a queue and its messages. A client declared the queue as \

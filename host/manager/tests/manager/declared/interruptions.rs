@@ -119,3 +119,37 @@ fn a_resumed_deletion_saves_the_deliveries_that_may_have_been_rejected() {
     assert!(!is_stored(&rig, "q"));
     assert_eq!(rig.bodies("oncue.dead-letter"), ["a"]);
 }
+
+#[test]
+fn a_start_saves_a_non_durable_queue_only_if_it_has_a_dead_letter_exchange() {
+    let (mut rig, _store) = Rig::faulty();
+    for (queue, arguments) in [("saved", vec![TO_DEFAULT]), ("plain", vec![])] {
+        let declaration = Declaration::new(false, false, false, arguments).unwrap();
+        let new = new_queue(queue, declaration, &Connection::default());
+        create(&mut rig, new).unwrap();
+        rig.put(queue, queue);
+    }
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.settle();
+    assert!(!is_stored(&rig, "saved") && !is_stored(&rig, "plain"));
+    assert_eq!(rig.bodies("oncue.dead-letter"), ["saved"]);
+}
+
+#[test]
+fn a_deletion_that_saves_every_message_reports_no_loss() {
+    let (mut rig, _store) = Rig::faulty();
+    let declaration = Declaration::new(true, false, true, [TO_DEFAULT]).unwrap();
+    let queue = new_queue("q", declaration, &Connection::default());
+    create(&mut rig, queue).unwrap();
+    rig.put("q", "a");
+    let mut receiver = open(&mut rig);
+    receiver.subscribe(Subscribe::new(name("q"), 0)).unwrap();
+    assert_eq!(deliveries(&mut rig, &mut receiver).len(), 1);
+    receiver.note_unread_outcomes();
+    receiver.close(Ending::Lost);
+    for _ in 0..5 {
+        rig.advance(1_000);
+    }
+    assert_eq!(rig.bodies("oncue.dead-letter"), ["a"]);
+    assert!(rig.alarm("messages-dropped").is_none());
+}
