@@ -34,6 +34,8 @@ pub(crate) const SALVAGE_ABORT: &str = "salvage.step.abort";
 pub(crate) const SYNC_FAIL: &str = "commit.sync.fail";
 /// A fail point that aborts the process just after messages were taken, while they are in flight.
 pub(crate) const TAKE_ABORT: &str = "take.after-hold.abort";
+/// A fail point that makes the lookup of a message by its id hang for ever, like a disk read.
+pub(crate) const FIND_HANG: &str = "find.read.hang";
 /// A fail point that causes a panic in the thread that runs the periodic disk checks.
 pub(crate) const GUARD_PANIC: &str = "guard.step.panic";
 /// A fail point that aborts the process after a handler's database transaction has recorded its
@@ -71,6 +73,15 @@ pub fn hit(_name: &str) -> bool {
 pub fn abort_at(name: &str) {
     if hit(name) {
         std::process::abort();
+    }
+}
+
+/// Blocks the calling thread for ever if the fail point fires.
+pub(crate) fn hang_at(name: &str) {
+    if hit(name) {
+        loop {
+            std::thread::park();
+        }
     }
 }
 

@@ -164,6 +164,26 @@ fn after_a_lost_answer_puts_and_reads_are_repeated_unnoticed_and_gets_are_not() 
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_follower_takes_over_from_an_owner_whose_read_hangs() {
+    let (database, homes) = (Database::start(), [Dirs::new(), Dirs::new()]);
+    let url = database.url();
+    let flags = ["--store", &url, "--host-name", "a", "--store-lease", "5s"];
+    let a = homes[0].start_with(&flags, &[("ONCUE_FAIL_POINT", "find.read.hang")]);
+    hosts::owner([&a]);
+    a.define("orders", json!({}));
+    let id = a.put("orders", b"1");
+    let b = join(&homes[1], &url, "b", &["--store-lease", "5s"]);
+    hosts::wait_for_followers(&a, 1);
+    let address = a.url.trim_start_matches("http://");
+    let mut reader = TcpStream::connect(address).unwrap();
+    let path = format!("/v1/queues/orders/messages/{id}");
+    write!(reader, "GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n").unwrap();
+    hosts::owner([&b]);
+    assert_eq!(b.bodies("orders"), ["1"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_put_waits_through_a_frozen_and_a_killed_owner_and_the_frozen_one_follows_again() {
     let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &["--store-lease", "3s"]);

@@ -209,6 +209,7 @@ impl Store for EmbeddedStore {
 
     fn find(&self, queue: &QueueName, id: MessageId) -> Result<Option<Browsed>, StoreError> {
         self.with(|engine, index| {
+            crate::fail_point::hang_at(crate::fail_point::FIND_HANG);
             let Some(number) = index.number(queue) else {
                 return Ok(None);
             };

@@ -80,7 +80,13 @@ impl Committer {
                 }
                 self.shared.arrived.wait(&mut inbox);
             }
+            let is_idle = !inbox.has_work();
             drop(inbox);
+            if is_idle {
+                // A read that hangs keeps the index locked, and can block every thread that would
+                // submit a commit. Waiting here lets the lease expire, so another host takes over.
+                drop(self.shared.index.lock());
+            }
             self.step();
         }
     }
