@@ -23,14 +23,15 @@ const GUARDED_RUNS_ROW: &str = "guarded-runs";
 
 const DETAIL: &str = "the store may have lost commits, because it was repaired, started with \
     --accept-loss, or restored from a host's local copy. Messages may be missing or be handled \
-    again. Definitions, AMQP declarations, bindings and pauses may be lost or outdated, so \
-    messages may be misrouted, and paused or scheduled work may run again";
+    again. Definitions, AMQP declarations, bindings, pauses and plugins' state may be lost or \
+    outdated, so messages may be misrouted, and paused or scheduled work may run again";
 
-const FIX: &str = "check \"oncue export\", \"oncue exchange bindings\" and \"oncue queue list\", \
-    and correct them. Replace any AMQP client's queue that has lost its arguments. Then run \
-    \"oncue resume\", even if the host is not paused, to clear this alarm. Afterwards, drain \
-    any non-persistent messages and any queue that exceeds its length limit. Then restart the host \
-    that owns the store, because it suspends the rules that delete messages until then";
+const FIX: &str = "check \"oncue export\", \"oncue exchange bindings\", \"oncue queue list\" and \
+    the plugins' state, and correct them. Replace any AMQP client's queue that has lost its \
+    arguments. Then run \"oncue resume\", even if the host is not paused, to clear this alarm. \
+    Afterwards, drain any non-persistent messages and any queue that exceeds its length limit. \
+    Then restart the host that owns the store, because it suspends the rules that delete messages \
+    until then";
 
 /// Suspends the rules that delete messages if a repair may have left outdated definitions. Call
 /// this at startup, before the queues are loaded.

@@ -356,7 +356,8 @@ fn accept_loss(
     };
     let seen = seen.max(last_opening_with_messages(engine));
     let opening = claim(dir, engine, seen.saturating_add(lost_openings))?;
-    if suspects.has(Space::Meta) || suspects.lacks_commits || !suspects.ahead.is_empty() {
+    let may_be_outdated = suspects.has(Space::Meta) || suspects.has(Space::State);
+    if may_be_outdated || suspects.lacks_commits || !suspects.ahead.is_empty() {
         // This precedes the rebuild, because a resumed repair may no longer see the damage.
         let marked = engine.write_unflushed([copies::unchecked_repair_row()]);
         marked.map_err(|fault| dir.store_error(fault.into()))?;

@@ -8,6 +8,7 @@ use oncue_core::message::{Attempts, MessageId};
 use oncue_core::unit_of_work::{
     Adopted, Disposition, RecordChange, RecordKind, StateWrite, Unit, Wait,
 };
+use oncue_store::backup::UNCHECKED_REPAIR_ROW;
 use oncue_store::embedded::{EmbeddedStore, OpenError, Verdict};
 use oncue_store::tables::{LsmTables, Space, Tables};
 use oncue_store::{MessageState, Store};
@@ -516,4 +517,26 @@ fn lost_and_outdated_state_rows_are_recovered_from_the_indexes() {
         store.close();
         assert_eq!(verify(&home).faults, [""; 0]);
     }
+}
+
+#[test]
+fn a_repair_that_loses_plugin_state_must_be_checked_by_an_operator() {
+    let (mut rig, home) = Embedded::rig(options());
+    let write = StateWrite {
+        namespace: "ledger".to_owned(),
+        key: "balance".to_owned(),
+        value: Some(vec![b'1'; 100].into()),
+    };
+    let unit = Unit {
+        writes: vec![write],
+        ..Unit::default()
+    };
+    rig.commit(unit).unwrap();
+    rig.store().close();
+    fold(&home);
+    flip(&first_file(&home, "state/tables"), 50);
+    let store = try_open(&home, true).unwrap();
+    assert!(store.state("ledger", "balance").unwrap().is_none());
+    let records = store.recovered().records;
+    assert!(records.iter().any(|it| it.1 == UNCHECKED_REPAIR_ROW));
 }
