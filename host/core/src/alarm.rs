@@ -21,6 +21,7 @@ mod service;
 mod watch;
 
 pub use list::Alarm;
+pub use service::lowest_served_priority;
 use service::{is_channel_off, is_gathering};
 pub use watch::Watch;
 
@@ -84,7 +85,7 @@ pub struct AlarmInput<'a> {
     /// The queue's attributes, message counts and task state.
     pub facts: Facts<'a>,
     /// When the oldest ready message was put, ignoring messages below the queue's
-    /// `trigger-priority`. The caller may omit it if [`Watch::wants_oldest`] returns false.
+    /// [`lowest_served_priority`]. The caller may omit it if [`Watch::wants_oldest`] returns false.
     pub oldest: Option<Timestamp>,
     /// Whether a put was refused because the queue was full, since the last check.
     pub refused: bool,

@@ -3,21 +3,40 @@
 //! The alarm rules share these conditions. This module raises no alarm itself.
 
 use super::AlarmInput;
-use crate::definition::{TriggerType, Usage};
+use crate::definition::{QueueAttributes, TriggerType, Usage};
 use crate::time::Timestamp;
 use crate::trigger::gate::Control;
 use crate::trigger::hold::HoldReason;
-use crate::trigger::rule::{Facts, open_for_input, ripe_at};
+use crate::trigger::rule::{Facts, open_for_input, ripe_at, unsigned};
+
+/// Returns the lowest priority of the messages that are not meant to wait. A channel must send all
+/// of its messages, whatever its queue's `trigger-priority`.
+#[must_use]
+pub fn lowest_served_priority(attributes: &QueueAttributes) -> u8 {
+    match attributes.usage == Usage::Transmission {
+        true => 0,
+        false => attributes.trigger_priority,
+    }
+}
+
+/// Returns the number of ready messages that have at least the [`lowest_served_priority`].
+pub(super) fn awaiting_service(facts: &Facts<'_>) -> u64 {
+    let priority = lowest_served_priority(facts.attributes);
+    unsigned(facts.counts.counted(priority))
+}
 
 /// Returns whether the queue has messages that should trigger its handler, but has neither a
 /// running task nor an active consumer.
 pub(super) fn nothing_serves(facts: &Facts<'_>, now: Timestamp) -> bool {
     // For a depth trigger, `alarm-oldest` counts from the end of `trigger-max-wait`.
     let limit = facts.attributes.alarm_oldest.unwrap_or(0);
-    facts.counted() > 0
+    // Nothing ensures that a channel's trigger depth is ever reached.
+    let may_gather = facts.attributes.usage != Usage::Transmission
+        || facts.attributes.trigger_max_wait.is_some();
+    awaiting_service(facts) > 0
         && facts.running == 0
         && (facts.attributes.trigger != TriggerType::None || is_channel_off(facts))
-        && !is_gathering(facts, Timestamp(now.0.saturating_sub(limit)))
+        && !(may_gather && is_gathering(facts, Timestamp(now.0.saturating_sub(limit))))
         && open_for_input(facts, now).is_none()
 }
 

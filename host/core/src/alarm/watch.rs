@@ -4,7 +4,7 @@
 
 use super::capacity::{depth_high, depth_low, queue_full, reaches};
 use super::failed_messages::{dead_letter, parked};
-use super::service::{is_error, is_stuck, nothing_serves};
+use super::service::{awaiting_service, is_error, is_stuck, nothing_serves};
 use super::{Alarm, AlarmInput, Change, ERROR_GRACE, News, Now, coarse};
 use crate::definition::QueueAttributes;
 use crate::names::QueueName;
@@ -181,7 +181,7 @@ impl Watch {
         } else {
             now.time.since(put)
         };
-        let counted = seen.facts.counted();
+        let counted = awaiting_service(&seen.facts);
         let cause = match seen.is_for_consumers {
             true => "no consumer is attached",
             false => "no task is running",

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use oncue_core::alarm::{AlarmInput, Now};
+use oncue_core::alarm::{AlarmInput, Now, lowest_served_priority};
 use oncue_core::canary::canary;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
@@ -475,7 +475,7 @@ impl Manager {
             seen.facts.running = 0;
         }
         if watch.wants_oldest(&seen, both) {
-            let priority = entry.attributes.trigger_priority;
+            let priority = lowest_served_priority(&entry.attributes);
             seen.oldest = self.shared.store.oldest(queue, priority);
         }
         let mut changes = watch.check_alarms(&seen, both);

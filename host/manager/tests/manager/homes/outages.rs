@@ -82,6 +82,25 @@ fn a_channel_that_was_stopped_and_forgotten_raises_an_alarm() {
     assert_eq!(net.at[B].bodies("orders"), ["first", "second"]);
 }
 
+#[test]
+fn a_channel_whose_trigger_ignores_its_messages_raises_an_alarm() {
+    for attributes in [
+        &[("trigger-priority", "5")][..],
+        &[("trigger", "depth"), ("trigger-depth", "10")],
+    ] {
+        let mut net = Net::new();
+        net.at[B].define("orders", &[("trigger", "none")]);
+        net.at[A].define(TO_B, attributes);
+        (0..10).for_each(|_| net.pass_time(5_000));
+        net.at[A].put("orders@b", "m");
+        let fix = |net: &mut Net| {
+            net.at[A].define(TO_B, &[("trigger", "first"), ("trigger-priority", "0")]);
+        };
+        check_outage(&mut net, ("oldest-waiting", TO_B), |_| {}, fix);
+        assert_eq!(net.at[B].bodies("orders"), ["m"]);
+    }
+}
+
 /// Returns the reporter of a request for "far", which A forwards to B.
 fn forwarded(net: &Net, kind: ForwardKind) -> ForwardReporter {
     let mut reporter = net.at[A].handle.homes().reporter_for(&to(B).to);
