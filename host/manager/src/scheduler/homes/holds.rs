@@ -4,6 +4,7 @@
 use oncue_core::channel::envelope;
 use oncue_core::definition::{Fault, QueueDefinition};
 use oncue_core::home::{HomeChange, MovePhase};
+use oncue_core::message::Header;
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::queue_table::QueueEntry;
@@ -132,7 +133,7 @@ pub(crate) fn home_fault(
             // A put is routed when it is made, so an uncommitted put would still use the old route.
             let mut running = cx.tasks.running.values();
             running.any(|task| uses(task, queue, MovePhase::Pausing))
-                || may_carry(&cx.shared, &it.queue, queue)
+                || may_carry(&cx.shared, &it.queue, queue, |_| true)
         }),
     };
     let refusal = change.refusal(queue, own).or_else(|| {
@@ -160,10 +161,20 @@ fn blocked_group_refusal(shared: &ManagerState, queue: &QueueName) -> Option<Str
 }
 
 /// Returns why the queue `entry` may not be deleted, or `None` if it may. Defining the queue again
-/// with another `home` would bypass a block on its outgoing messages.
+/// with another `home` would let new messages of a group overtake its outgoing messages.
 pub(crate) fn deletion_refusal(shared: &ManagerState, entry: &QueueEntry) -> Option<String> {
-    entry.attributes.home_elsewhere(&shared.name)?;
+    let home = entry.attributes.home_elsewhere(&shared.name)?;
     let queue = &entry.name;
+    let is_grouped = |header: &Header| envelope::group(header).is_some();
+    if let Some(channel) = shared.channels.get(home)
+        && may_carry(shared, &channel.queue, queue, is_grouped)
+    {
+        return Some(format!(
+            "queue \"{queue}\" cannot be deleted yet. Grouped messages for it may be waiting for \
+             channel \"{home}\", and a new queue of that name could let later messages overtake \
+             them. Wait until the channel has sent its messages; see \"oncue channel list\""
+        ));
+    }
     Some(match any_outgoing_blocker(shared, queue).transpose()? {
         Ok(blocker) => format!(
             "queue \"{queue}\" cannot be deleted yet. One of its message groups is blocked, and a \
@@ -178,13 +189,21 @@ pub(crate) fn deletion_refusal(shared: &ManagerState, entry: &QueueEntry) -> Opt
     })
 }
 
-/// Returns whether the transmission queue `transmission` may hold a message for `queue`.
-fn may_carry(shared: &ManagerState, transmission: &QueueName, queue: &QueueName) -> bool {
+/// Returns whether the transmission queue `transmission` may hold a message for `queue` that
+/// `matches`.
+fn may_carry(
+    shared: &ManagerState,
+    transmission: &QueueName,
+    queue: &QueueName,
+    matches: impl Fn(&Header) -> bool,
+) -> bool {
     let depth = shared.depth(transmission);
     let store = &shared.store;
     let first = store.earliest(transmission, LOOKED_THROUGH, BATCH_BYTES);
     let first = first.unwrap_or_default();
     let headers = first.iter().map(|it| &it.message.header);
-    let mut targets = headers.filter_map(envelope::target);
+    let mut targets = headers
+        .filter(|it| matches(it))
+        .filter_map(envelope::target);
     depth > first.len() as u64 || targets.any(|to| to.local() == *queue)
 }

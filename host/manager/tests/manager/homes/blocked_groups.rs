@@ -108,3 +108,21 @@ fn a_queue_does_not_move_past_a_blocked_group_of_its_backout_queue() {
         refused(moved, "blocks a message group of queue \"q\"");
     }
 }
+
+#[test]
+fn a_sender_keeps_the_queue_while_a_grouped_message_waits_for_the_channel() {
+    let mut net = Net::new();
+    net.define("plain", &[("home", "a")]);
+    let options = PutOptions {
+        group: Some("g".to_owned()),
+        ..PutOptions::default()
+    };
+    net.at[B].put_with("q", "first", options);
+    net.at[B].put("plain", "m");
+    let handle = net.at[B].handle.clone();
+    let delete = |net: &mut Net, queue| net.at[B].ask(handle.queues().delete(name(queue), false));
+    refused(delete(&mut net, "q"), "Grouped messages");
+    delete(&mut net, "plain").unwrap();
+    net.finish();
+    delete(&mut net, "q").unwrap();
+}
