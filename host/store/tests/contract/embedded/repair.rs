@@ -521,7 +521,7 @@ fn lost_and_outdated_state_rows_are_recovered_from_the_indexes() {
 
 #[test]
 fn a_repair_that_loses_plugin_state_must_be_checked_by_an_operator() {
-    let (mut rig, home) = Embedded::rig(options());
+    let (rig, home) = Embedded::rig(options());
     let write = StateWrite {
         namespace: "ledger".to_owned(),
         key: "balance".to_owned(),
