@@ -30,9 +30,10 @@ pub(super) fn awaiting_service(facts: &Facts<'_>) -> u64 {
 pub(super) fn nothing_serves(facts: &Facts<'_>, now: Timestamp) -> bool {
     // For a depth trigger, `alarm-oldest` counts from the end of `trigger-max-wait`.
     let limit = facts.attributes.alarm_oldest.unwrap_or(0);
-    // Nothing ensures that a channel's trigger depth is ever reached.
+    // Nothing ensures that a channel's trigger depth is ever reached, and only a counted message
+    // starts the timer of `trigger-max-wait`.
     let may_gather = facts.attributes.usage != Usage::Transmission
-        || facts.attributes.trigger_max_wait.is_some();
+        || (facts.attributes.trigger_max_wait.is_some() && facts.counted() > 0);
     awaiting_service(facts) > 0
         && facts.running == 0
         && (facts.attributes.trigger != TriggerType::None || is_channel_off(facts))

@@ -87,6 +87,11 @@ fn a_channel_whose_trigger_ignores_its_messages_raises_an_alarm() {
     for attributes in [
         &[("trigger-priority", "5")][..],
         &[("trigger", "depth"), ("trigger-depth", "10")],
+        &[
+            ("trigger", "depth"),
+            ("trigger-priority", "5"),
+            ("trigger-max-wait", "1s"),
+        ],
     ] {
         let mut net = Net::new();
         net.at[B].define("orders", &[("trigger", "none")]);
@@ -94,7 +99,7 @@ fn a_channel_whose_trigger_ignores_its_messages_raises_an_alarm() {
         (0..10).for_each(|_| net.pass_time(5_000));
         net.at[A].put("orders@b", "m");
         let fix = |net: &mut Net| {
-            net.at[A].define(TO_B, &[("trigger", "first"), ("trigger-priority", "0")]);
+            net.at[A].define(TO_B, &[("trigger-depth", "1"), ("trigger-priority", "0")]);
         };
         check_outage(&mut net, ("oldest-waiting", TO_B), |_| {}, fix);
         assert_eq!(net.at[B].bodies("orders"), ["m"]);
