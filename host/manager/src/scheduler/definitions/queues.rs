@@ -234,7 +234,7 @@ impl Manager {
             return Err(ApiError::new(Code::QueueInUse, text));
         }
         self.shared.check_no_move(name)?;
-        if let Some(text) = deletion_refusal(&self.shared, entry) {
+        if let Some(text) = deletion_refusal(&self.cx, entry) {
             return Err(ApiError::new(Code::QueueInUse, text));
         }
         if entry.gate.running() > 0 {

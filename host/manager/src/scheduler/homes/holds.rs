@@ -129,12 +129,7 @@ pub(crate) fn home_fault(
             && may_have_trusted_keys(&cx.shared, queue),
         could_move: before.home.is_some()
             && (after.home.as_ref()).is_some_and(|home| cx.shared.channels.get(home).is_some()),
-        has_puts_under_way: channel.is_some_and(|it| {
-            // A put is routed when it is made, so an uncommitted put would still use the old route.
-            let mut running = cx.tasks.running.values();
-            running.any(|task| uses(task, queue, MovePhase::Pausing))
-                || may_carry(&cx.shared, &it.queue, queue, |_| true)
-        }),
+        has_puts_under_way: channel.is_some_and(|it| may_carry(cx, &it.queue, queue, |_| true)),
     };
     let refusal = change.refusal(queue, own).or_else(|| {
         change
@@ -162,17 +157,19 @@ fn blocked_group_refusal(shared: &ManagerState, queue: &QueueName) -> Option<Str
 
 /// Returns why the queue `entry` may not be deleted, or `None` if it may. Defining the queue again
 /// with another `home` would let new messages of a group overtake its outgoing messages.
-pub(crate) fn deletion_refusal(shared: &ManagerState, entry: &QueueEntry) -> Option<String> {
+pub(crate) fn deletion_refusal(cx: &Context, entry: &QueueEntry) -> Option<String> {
+    let shared = &cx.shared;
     let home = entry.attributes.home_elsewhere(&shared.name)?;
     let queue = &entry.name;
     let is_grouped = |header: &Header| envelope::group(header).is_some();
     if let Some(channel) = shared.channels.get(home)
-        && may_carry(shared, &channel.queue, queue, is_grouped)
+        && may_carry(cx, &channel.queue, queue, is_grouped)
     {
         return Some(format!(
             "queue \"{queue}\" cannot be deleted yet. Grouped messages for it may be waiting for \
              channel \"{home}\", and a new queue of that name could let later messages overtake \
-             them. Wait until the channel has sent its messages; see \"oncue channel list\""
+             them. Pause the handlers that may put to the queue, and wait until the channel has \
+             sent its messages; see \"oncue channel list\""
         ));
     }
     Some(match any_outgoing_blocker(shared, queue).transpose()? {
@@ -190,15 +187,20 @@ pub(crate) fn deletion_refusal(shared: &ManagerState, entry: &QueueEntry) -> Opt
 }
 
 /// Returns whether the transmission queue `transmission` may hold a message for `queue` that
-/// `matches`.
+/// `matches`, or may get one from a running task.
 fn may_carry(
-    shared: &ManagerState,
+    cx: &Context,
     transmission: &QueueName,
     queue: &QueueName,
     matches: impl Fn(&Header) -> bool,
 ) -> bool {
-    let depth = shared.depth(transmission);
-    let store = &shared.store;
+    // A put is routed when it is made, so an uncommitted put would still use the old route.
+    let mut running = cx.tasks.running.values();
+    if running.any(|task| uses(task, queue, MovePhase::Pausing)) {
+        return true;
+    }
+    let depth = cx.shared.depth(transmission);
+    let store = &cx.shared.store;
     let first = store.earliest(transmission, LOOKED_THROUGH, BATCH_BYTES);
     let first = first.unwrap_or_default();
     let headers = first.iter().map(|it| &it.message.header);

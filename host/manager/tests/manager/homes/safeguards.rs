@@ -409,6 +409,9 @@ fn a_third_manager_keeps_the_old_home_while_a_handler_has_an_uncommitted_put_for
     task.put(plain("q", "by way of a")).unwrap();
     let changed = net.at[C].try_define("q", &[("home", "b")]);
     refused(changed, "would overtake");
+    let handle = net.at[C].handle.clone();
+    let deleted = net.at[C].ask(handle.queues().delete(name("q"), false));
+    refused(deleted, "overtake");
     net.at[C].end(&task, CallEnd::Ok);
     net.finish();
     net.at[C].define("q", &[("home", "b")]);
