@@ -10,7 +10,7 @@ from decimal import Decimal
 from types import SimpleNamespace
 from typing import Any
 
-from sqlalchemy import BindParameter, Grouping, event, exc, pool, types
+from sqlalchemy import event, exc, pool, types
 from sqlalchemy.dialects.postgresql import ARRAY, DOMAIN, base, pg8000, pg_catalog, ranges
 from sqlalchemy.sql import operators
 
@@ -107,42 +107,17 @@ def _truncated_quotient(dividend: str, divisor: str) -> str:
 
 
 def _without_domain(kind: Any) -> Any:
-    """Returns the base type of a domain, or of an array of domains, if that has a length. A cast to
-    the domain would silently cut a longer value."""
-    base_type = element = getattr(kind, "item_type", kind)
+    """Returns the base type of a domain if that has a length. A cast to the domain would silently
+    cut a longer value. An array needs no such care, because PostgreSQL checks it as input."""
+    base_type = kind
     while isinstance(base_type, DOMAIN):
         base_type = base_type.data_type
-    if base_type is element or isinstance(base_type, types.Enum):
+    if base_type is kind or isinstance(base_type, types.Enum):
         return kind
     # Without a length, CHAR means CHAR(1).
     if isinstance(base_type, (types.CHAR, types.NCHAR)):
-        base_type = types.CHAR(base_type.length or 1)
-    elif not getattr(base_type, "length", None):
-        return kind
-    return base_type if element is kind else ARRAY(base_type)
-
-
-class _BaseArray(Grouping[Any]):
-    """An array of domains, cast to the base type without a length."""
-
-    __visit_name__ = "base_array"
-    inherit_cache = True
-
-
-def _with_matching_arrays(binary: Any) -> Any:
-    """Casts an array of domains to the base type that the parameter beside it has, because
-    PostgreSQL's array operators need the same type on both sides."""
-    operands = (binary.left, binary.right)
-    if not any(isinstance(it, BindParameter) for it in operands) or not all(
-        isinstance(it.type, types.ARRAY) and _without_domain(it.type) is not it.type
-        for it in operands
-    ):
-        return binary
-    binary = binary._clone()
-    binary.left, binary.right = (
-        it if isinstance(it, BindParameter) else _BaseArray(it) for it in operands
-    )
-    return binary
+        return types.CHAR(base_type.length or 1)
+    return base_type if getattr(base_type, "length", None) else kind
 
 
 def _check_factor(value: object, cast: str) -> None:
@@ -225,11 +200,8 @@ class _Compiler(base.PGCompiler):
 
     def visit_binary(self, binary: Any, *arguments: Any, **options: Any) -> str:
         options["used_by"] = binary.operator
-        text: str = super().visit_binary(_with_matching_arrays(binary), *arguments, **options)
+        text: str = super().visit_binary(binary, *arguments, **options)
         return text
-
-    def visit_base_array(self, array: Any, **options: Any) -> str:
-        return self.render_bind_cast(array.type, array.type, self.visit_grouping(array, **options))
 
     def visit_expression_clauselist(self, clauselist: Any, **options: Any) -> str:
         # SQLAlchemy flattens `a * b * c` into one list. The bounds of BETWEEN are a list too.
