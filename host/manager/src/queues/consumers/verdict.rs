@@ -192,8 +192,8 @@ pub(super) fn keep_rejected(shared: &ManagerState, held: &Held) -> Disposition {
     let detail = format!(
         "the message was rejected or exceeded its delivery limit, but it could not be sent to the \
          dead-letter exchange, because the store had no room or a destination was moving. It was \
-         saved here because queue \"{queue}\" was about to be deleted. Declare the queue again, \
-         and redrive the message"
+         saved here because queue \"{queue}\" was about to be deleted. {fix}",
+        fix = crate::queues::declared::queue_gone_fix(&queue)
     );
     Disposition::Move {
         to: QueueName::dead_letter(),

@@ -1,12 +1,13 @@
 //! Reports the messages and bindings that are lost when a queue is deleted automatically.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use oncue_core::exchange::Destination;
 
 use super::is_disposable;
 use super::losses::Loss;
-use crate::queues::{ManagerState, QueueState};
+use crate::queues::{ManagerState, Phase, QueueState};
 
 const EXPIRED: &str =
     "the queue was unused for longer than its x-expires; declare it without x-expires to keep it";
@@ -63,6 +64,12 @@ impl ManagerState {
 
     /// Starts the deletion of an exclusive queue whose connection has ended.
     pub(crate) fn delete_with_owner(&self, queue: &Arc<QueueState>) {
+        // A stopping host saves the messages, as the next start would.
+        if self.declared.is_expiry_suspended.load(Ordering::SeqCst)
+            || self.phase() != Phase::Running
+        {
+            queue.save_all_from_deletion();
+        }
         // Clients routinely abandon messages on server-named and auto-delete queues.
         if let Some(declared) = &queue.declared
             && !declared.declaration.auto_delete

@@ -54,6 +54,7 @@ use losses::Losses;
 pub(crate) use redrive::{RedriveRoom, is_retry_queue};
 use share::{Account, Shares};
 use subscribed::SubscriberRights;
+pub(crate) use unsettled::queue_gone_fix;
 
 use super::event::Event;
 use super::{ManagerState, QueueState};

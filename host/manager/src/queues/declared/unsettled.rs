@@ -8,6 +8,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::message::Sequence;
+use oncue_core::names::QueueName;
 
 use crate::queues::QueueState;
 
@@ -25,6 +26,10 @@ impl UnsettledDeliveries {
 
     pub(super) fn newest(&self) -> Option<Sequence> {
         self.end.load(Ordering::SeqCst).checked_sub(1).map(Sequence)
+    }
+
+    pub(crate) fn includes_all(&self) -> bool {
+        self.end.load(Ordering::SeqCst) == u64::MAX
     }
 
     pub(crate) fn may_include(&self, message: Sequence) -> bool {
@@ -46,5 +51,13 @@ impl QueueState {
     /// A starting host cannot tell which messages were about to be dead-lettered when it stopped.
     pub(crate) fn save_all_from_deletion(&self) {
         self.save_from_deletion(Sequence(u64::MAX));
+    }
+}
+
+/// Returns how to recover a message that was saved when `queue` was deleted.
+pub(crate) fn queue_gone_fix(queue: &QueueName) -> &'static str {
+    match queue.is_server_named() {
+        true => "To recover the message, resend it to another queue",
+        false => "To recover the message, declare the queue again, and then redrive the message",
     }
 }

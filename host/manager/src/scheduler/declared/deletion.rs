@@ -3,17 +3,19 @@
 //! The store deletes only empty queues. A queue is therefore hidden from clients first, then
 //! emptied in batches, and finally deleted by a command that many queues can share.
 
+mod saving;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
 
 use oncue_core::code::Code;
-use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{Disposition, OwnerId, Settle};
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Wait};
 use oncue_store::{Browse, Commit, MessageState, Select, Take};
 
+use self::saving::Claimed;
 use super::{RECHECK, has_unsettled_claims};
 use crate::contract::command::{Answer, Command};
 use crate::contract::declared::DeclaredCommand;
@@ -244,6 +246,9 @@ impl Deletion {
         if !has_tasks && self.queue.depth() == 0 {
             return Step::Emptied;
         }
+        if self.lacks_room_to_save(shared) {
+            return self.wait(now);
+        }
         let owner = shared.new_owner();
         let mut claimed = Vec::new();
         let result = self.claim(shared, owner, &mut claimed);
@@ -253,16 +258,7 @@ impl Deletion {
                 Err(error) => self.failed(error, now),
             };
         }
-        let is_automatic = self.is_automatic;
-        let is_kept = |id: MessageId| is_automatic && shared.awaits_acceptance(id);
-        let settles = claimed.iter().map(|id| Settle {
-            queue: name.clone(),
-            sequence: id.sequence,
-            disposition: match is_kept(*id) {
-                true => shared.keep_from_deletion(&name),
-                false => self.disposition(shared, id.sequence, now),
-            },
-        });
+        let settles = claimed.iter().map(|it| self.settle(shared, it, now));
         let settles: Vec<Settle> = settles.collect();
         let is_removal = |it: &&Settle| matches!(it.disposition, Disposition::Remove);
         self.destroying = settles.iter().filter(is_removal).count() as u64;
@@ -273,7 +269,7 @@ impl Deletion {
             shared.report_deleted_messages(&self.queue, cause, kept);
         }
         let commit = shared.store.commit(settlement(owner, settles));
-        let places = claimed.into_iter().map(|it| (name.clone(), it.sequence));
+        let places = claimed.into_iter().map(|it| (name.clone(), it.id.sequence));
         Step::Clearing(commit, (owner, places.collect()))
     }
 
@@ -309,35 +305,6 @@ impl Deletion {
         is_pending
     }
 
-    /// Decides whether to discard or dead-letter a message when its queue is deleted. The message
-    /// is dead-lettered if discarding it could be a mistake.
-    fn disposition(&self, shared: &ManagerState, message: Sequence, now: Timestamp) -> Disposition {
-        let declared = self.queue.declared.as_ref();
-        let deletable = declared.and_then(|it| it.deletable.get());
-        let cause = if deletable.is_some_and(|it| it.binary_search(&message).is_err()) {
-            // The message's put has been confirmed to the producer, or a repair may have reverted a
-            // durable queue to an older, non-durable declaration.
-            "Either it arrived after a deletion with if-empty had found the queue empty, or a \
-             store repair may have caused the deletion by mistake"
-        } else if declared.is_some_and(|it| it.unsettled.may_include(message)) {
-            "A consumer may have rejected it while the store was full or slow, while a \
-             queue was moving, or just before the host stopped"
-        } else {
-            return Disposition::Remove;
-        };
-        let (queue, reason) = (self.queue.name.clone(), DeadLetterReason::Undeliverable);
-        let detail = format!(
-            "this message was saved when queue \"{queue}\" was deleted. {cause}. To recover the \
-             message, declare the queue again, and then redrive the message"
-        );
-        shared.metrics.dead_letters(reason, 1);
-        Disposition::Move {
-            to: QueueName::dead_letter(),
-            record: Some(DeadLetter::of_channel(reason, queue, detail, now)),
-            attempts: Attempts::default(),
-        }
-    }
-
     /// Postpones the queue's deletion, because a task or a pending commit is still using some of
     /// its messages. Returns the `Step` that tries again later.
     ///
@@ -347,8 +314,9 @@ impl Deletion {
         if stalled >= CLIENT_TIMEOUT {
             let text = format!(
                 "queue \"{queue}\" will be deleted once its messages are released. A task is using \
-                 them, their database commit is in doubt, or their dead-letter destination is \
-                 moving. The deletion continues in the background",
+                 them, their database commit is in doubt, their dead-letter destination is \
+                 moving, or the store has no room to save them. The deletion \
+                 continues in the background",
                 queue = self.queue.name
             );
             self.reply(Err(ApiError::new(Code::QueueInUse, text)));
@@ -356,7 +324,7 @@ impl Deletion {
         Step::Check(now.after(stalled.clamp(1, RETRY_DELAY)))
     }
 
-    /// Locks the next batch of messages to delete with the queue, and adds their ids to `claimed`.
+    /// Locks the next batch of messages to delete with the queue, and adds them to `claimed`.
     /// Ready messages are taken first.
     ///
     /// Skips expired messages that are waiting to be sent to the dead-letter exchange.
@@ -364,7 +332,7 @@ impl Deletion {
         &mut self,
         shared: &ManagerState,
         owner: OwnerId,
-        claimed: &mut Vec<MessageId>,
+        claimed: &mut Vec<Claimed>,
     ) -> Result<(), ApiError> {
         let (queue, now) = (&self.queue.name, shared.now());
         let ready = shared.store.take(&Take {
@@ -383,7 +351,8 @@ impl Deletion {
                 overdue.push((queue.clone(), sequence));
             } else {
                 self.has_persistent |= message.header.persistent;
-                claimed.push(message.header.id);
+                let id = message.header.id;
+                claimed.push(Claimed { id, due: None });
             }
         }
         if !overdue.is_empty() {
@@ -407,7 +376,11 @@ impl Deletion {
                 && shared.store.take_any(owner, queue, id)?.is_some()
             {
                 self.has_persistent |= browsed.message.header.persistent;
-                claimed.push(id);
+                let due = match browsed.state {
+                    MessageState::Waiting(Wait::Delay, due) => Some(due),
+                    _ => None,
+                };
+                claimed.push(Claimed { id, due });
             }
         }
         Ok(check_complete(queue, page.damaged)?)

@@ -4,6 +4,8 @@ use oncue_core::declared::Declaration;
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::consumer::{Ending, Outcome, Subscribe};
 use oncue_manager::contract::declared::{Connection, DeleteIf};
+use oncue_manager::contract::port::PutOptions;
+use oncue_store::Store as _;
 
 use super::{TO_DEFAULT, create, dead_letters_to, declare, is_stored, new_queue};
 use crate::rig::Rig;
@@ -152,4 +154,49 @@ fn a_deletion_that_saves_every_message_reports_no_loss() {
     }
     assert_eq!(rig.bodies("oncue.dead-letter"), ["a"]);
     assert!(rig.alarm("messages-dropped").is_none());
+}
+
+/// Creates the exclusive queue `q` with a dead-letter exchange, and returns its connection.
+fn exclusive_with_exchange(rig: &mut Rig) -> Connection {
+    let declaration = Declaration::new(false, true, false, [TO_DEFAULT]).unwrap();
+    let owner = Connection::default();
+    create(rig, new_queue("q", declaration, &owner)).unwrap();
+    owner
+}
+
+#[test]
+fn a_stop_saves_the_message_of_an_exclusive_queue_with_its_delay() {
+    let (mut rig, store) = Rig::faulty();
+    let owner = exclusive_with_exchange(&mut rig);
+    let options = PutOptions {
+        delay: Some(60_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("q", "later", options);
+    let now = rig.handle.now();
+    rig.handle.stop_was_asked();
+    drop(rig.handle.declared().close(&owner));
+    rig.advance(100);
+    let saved = store
+        .earliest(&name("oncue.dead-letter"), 1, 1 << 20)
+        .unwrap();
+    let record = saved[0].message.dead_letter.as_ref().unwrap();
+    assert_eq!(record.due_after(now), Some(now.after(60_000)));
+}
+
+#[test]
+fn saving_a_whole_queue_leaves_a_full_store_room_for_removals() {
+    let (mut rig, store) = Rig::faulty();
+    let owner = exclusive_with_exchange(&mut rig);
+    for _ in 0..600 {
+        rig.put("q", "m");
+    }
+    rig.handle.stop_was_asked();
+    store.set_full(true);
+    drop(rig.handle.declared().close(&owner));
+    for (is_full, saved) in [(true, 500), (false, 600)] {
+        store.set_full(is_full);
+        (0..3).for_each(|_| rig.advance(1_000));
+        assert_eq!(rig.depth("oncue.dead-letter"), saved);
+    }
 }

@@ -130,7 +130,7 @@ impl Settlement {
         // A receiver can close before the deletion of its queues begins. It also closes just before
         // the host stops, and the next start deletes the queues that are not durable.
         let is_leaving = self.mailbox.is_closed() || self.shared.phase() >= Phase::Draining;
-        let is_temporary = declaration.auto_delete || declaration.exclusive || !declaration.durable;
+        let is_temporary = declaration.exclusive || declaration.is_temporary();
         let is_ending = queue.is_deleting() || (is_leaving && is_temporary);
         is_ending && held.owes_dead_letter(verdict)
     }
