@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 
 use crate::clock::Clock;
 
-/// The number of seconds that a commit may wait for the disk before the store counts as stalled.
+/// The number of seconds that a commit or a read may wait for the disk before the store counts as
+/// stalled.
 const STALL_SECONDS: u64 = 60;
 
 /// The time for which reads must keep failing before the failure counts as persistent.
@@ -40,6 +41,35 @@ impl DiskWait {
     pub(super) fn is_overdue(&self, clock: &dyn Clock) -> bool {
         let since = self.0.load(Ordering::Relaxed);
         since != 0 && clock.stopwatch().as_secs() >= since + STALL_SECONDS
+    }
+}
+
+/// The stopwatch times at which the unfinished reads of large bodies began. Such a read takes no
+/// lock that a commit needs, so [`DiskWait`] would never notice that it hangs.
+#[derive(Default)]
+pub(super) struct BodyReads(Mutex<Vec<Duration>>);
+
+/// An unfinished read. Dropping it ends the read.
+pub(super) struct BodyRead<'a>(&'a BodyReads, Duration);
+
+impl BodyReads {
+    pub(super) fn begin(&self, now: Duration) -> BodyRead<'_> {
+        self.0.lock().push(now);
+        BodyRead(self, now)
+    }
+
+    pub(super) fn is_overdue(&self, clock: &dyn Clock) -> bool {
+        let oldest = self.0.lock().iter().min().copied();
+        oldest.is_some_and(|it| clock.stopwatch() >= it + Duration::from_secs(STALL_SECONDS))
+    }
+}
+
+impl Drop for BodyRead<'_> {
+    fn drop(&mut self) {
+        let mut reads = self.0.0.lock();
+        if let Some(index) = reads.iter().position(|it| *it == self.1) {
+            reads.swap_remove(index);
+        }
     }
 }
 

@@ -16,7 +16,7 @@ use super::commit::inbox::Inbox;
 use super::commit::uncommitted::Uncommitted;
 use super::directory::DataDir;
 use super::directory::witness::Witness;
-use super::disk_watch::{DiskWait, ReadFailures};
+use super::disk_watch::{BodyReads, DiskWait, ReadFailures};
 use super::engine::Engine;
 use super::engine::layers::Extent;
 use super::index::Index;
@@ -61,6 +61,7 @@ pub(super) struct StoreState {
     /// since.
     pub(super) has_append_failed: AtomicBool,
     pub(super) disk_wait: DiskWait,
+    pub(super) body_reads: BodyReads,
     pub(super) read_failures: ReadFailures,
     /// The error message, including the fix, if the store has stopped permanently.
     failure: OnceLock<String>,
@@ -112,6 +113,7 @@ impl StoreState {
             stop: Mutex::new(None),
             has_append_failed: AtomicBool::new(false),
             disk_wait: DiskWait::default(),
+            body_reads: BodyReads::default(),
             read_failures: ReadFailures::default(),
             failure: OnceLock::new(),
             announcing: Mutex::default(),

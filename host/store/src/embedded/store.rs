@@ -251,6 +251,7 @@ impl Store for EmbeddedStore {
         let engine = self.shared.engine.read();
         let engine = engine.as_ref().ok_or_else(closed)?;
         let view = engine.view();
+        let _timed = (self.shared.body_reads).begin(self.shared.options.clock.stopwatch());
         let read = read_parts(engine, &view, sequence, offset, length);
         if matches!(read, Err(StoreError::Corrupt(_))) {
             // A take does not read a large body, so it could not find this damage.
@@ -388,10 +389,11 @@ impl Store for EmbeddedStore {
 
     fn is_stalled(&self) -> bool {
         let (shared, options) = (&self.shared, &self.shared.options);
+        let clock = options.clock.as_ref();
         // Without threads, the caller decides how long a commit takes.
         !options.stepped
             && shared.shared_log.is_none()
-            && shared.disk_wait.is_overdue(options.clock.as_ref())
+            && (shared.disk_wait.is_overdue(clock) || shared.body_reads.is_overdue(clock))
     }
 
     fn failing_reads(&self) -> Option<String> {

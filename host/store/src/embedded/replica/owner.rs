@@ -208,6 +208,12 @@ impl StoreState {
     /// another host can take over.
     pub(crate) fn renew_lease(&self) {
         let Some(log) = &self.shared_log else { return };
+        if self.body_reads.is_overdue(self.options.clock.as_ref()) {
+            self.give_up(
+                log,
+                "a read of its local copy has hung for a minute".to_owned(),
+            );
+        }
         if self.stop_reason() == Some(StopReason::Moved) || !log.renew() {
             self.stop(StopReason::Moved);
         } else if log.member.is_confirmed() && self.clear_stop(StopReason::Unconfirmed) {
@@ -250,8 +256,12 @@ impl StoreState {
     /// Gives up ownership of the store, because this host's local copy has failed.
     pub(crate) fn resign(&self, log: &SharedLog, fault: &dyn std::fmt::Display) {
         distrust_copy(&self.dir, log);
+        let why = format!("the host's local copy of the store has failed ({fault})");
+        self.give_up(log, why);
+    }
+
+    fn give_up(&self, log: &SharedLog, why: String) {
         if self.stop_reason() != Some(StopReason::Moved) {
-            let why = format!("the host's local copy of the store has failed ({fault})");
             tracing::error!("this host is giving up the store: {why}; check its disk");
             self.stop(StopReason::Moved);
             log.member.set_role(Role::Waiting(why));

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
+use oncue_core::message::{Body, Sequence};
 use oncue_core::unit_of_work::Unit;
 use oncue_store::Store;
 use oncue_store::clock::ManualClock;
@@ -69,12 +70,20 @@ impl DiskFile for Gated<Box<dyn DiskFile>> {
     }
 }
 
-/// Tables whose lookups fail with `EIO` while the flag is set.
+/// Tables whose lookups fail with `EIO` while the flag is set. The hook runs during the next read
+/// of a body.
 #[derive(Default)]
-struct Unreadable(MapTables, AtomicBool);
+struct Unreadable(
+    MapTables,
+    AtomicBool,
+    Mutex<Option<Box<dyn FnOnce() + Send>>>,
+);
 
 impl Rows for Unreadable {
     fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Slice>> {
+        if let Some(hook) = self.2.lock().take_if(|_| space == Space::Body) {
+            hook();
+        }
         match self.1.load(Ordering::SeqCst) {
             true => Err(io::Error::from_raw_os_error(5)),
             false => self.0.get(space, key),
@@ -173,4 +182,30 @@ fn reads_that_keep_failing_are_reported_without_marking_damage() {
     assert!(what.contains("os error 5"), "{what}");
     assert!(read_after(60_000, false).is_some());
     assert_eq!(read_after(240_000, false), None);
+}
+
+#[test]
+fn a_read_of_a_large_body_that_hangs_is_reported_until_it_returns() {
+    let (home, clock) = (new_home(), Arc::new(ManualClock::new(NOW)));
+    let disk = Arc::new(Directory::new(home.path()).expect("a directory"));
+    let options = EmbeddedOptions {
+        clock: clock.clone(),
+        ..options()
+    };
+    let tables = Arc::new(Unreadable::default());
+    let store = Arc::new(EmbeddedStore::open_on(disk, tables.clone(), options).expect("a store"));
+    let ((report, reports), watched) = (channel(), store.clone());
+    *tables.2.lock() = Some(Box::new(move || {
+        for millis in [59_000, 2_000] {
+            clock.advance(millis);
+            report.send(watched.is_stalled()).unwrap();
+        }
+    }));
+    let body = Body::Stored {
+        sequence: Sequence(1),
+        size: 1 << 20,
+    };
+    let _missing = store.read_body(&body, 0, 1);
+    assert_eq!(Vec::from_iter(reports.try_iter()), [false, true]);
+    assert!(!store.is_stalled());
 }
