@@ -15,7 +15,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Wait};
 use oncue_store::{Browse, Commit, MessageState, Select, Take};
 
-use self::saving::Claimed;
+use self::saving::{Claimed, SavedKeys};
 use super::{RECHECK, has_unsettled_claims};
 use crate::contract::command::{Answer, Command};
 use crate::contract::declared::DeclaredCommand;
@@ -89,6 +89,7 @@ struct Deletion {
     destroyed: u64,
     /// The number of messages that the commit of [`Step::Clearing`] destroys if it succeeds.
     destroying: u64,
+    keys: SavedKeys,
     waiters: Vec<Answer<Result<u64, ApiError>>>,
 }
 
@@ -127,6 +128,7 @@ impl Deletions {
             has_persistent: false,
             destroyed: 0,
             destroying: 0,
+            keys: SavedKeys::default(),
             waiters: Vec::new(),
         });
         deletion.waiters.retain(|waiter| !waiter.is_closed());

@@ -2,6 +2,7 @@
 
 use oncue_core::declared::Declaration;
 use oncue_manager::ManagerConfig;
+use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::consumer::{Ending, Outcome, Subscribe};
 use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::PutOptions;
@@ -199,4 +200,32 @@ fn saving_a_whole_queue_leaves_a_full_store_room_for_removals() {
         (0..3).for_each(|_| rig.advance(1_000));
         assert_eq!(rig.depth("oncue.dead-letter"), saved);
     }
+}
+
+#[test]
+fn a_redrive_skips_a_saved_message_whose_put_was_repeated() {
+    let (mut rig, _store) = Rig::faulty();
+    exclusive_with_exchange(&mut rig);
+    let put = |rig: &mut Rig, key: &str| {
+        let options = PutOptions {
+            idempotency_key: Some(key.to_owned()),
+            ..PutOptions::default()
+        };
+        rig.put_with("q", key, options);
+    };
+    put(&mut rig, "repeated");
+    put(&mut rig, "single");
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.settle();
+    declare(&mut rig, "q", &[]);
+    put(&mut rig, "repeated");
+    let (handle, all) = (rig.handle.clone(), DeadLetterFilter::default());
+    rig.ask(
+        handle
+            .dead_letters()
+            .redrive(&name("oncue.dead-letter"), &all),
+    )
+    .unwrap();
+    put(&mut rig, "single");
+    assert_eq!(rig.bodies("q"), ["single", "repeated"]);
 }
