@@ -1,9 +1,10 @@
 //! The state of a new plugin version's gradual rollout, which the scheduler and the plugin's tasks
 //! share.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use oncue_core::message::MessageId;
+use oncue_core::outcome::Outcome;
 use oncue_core::rollout::{Policy, Regression, Tally, Ticket, Verdict};
 use parking_lot::Mutex;
 
@@ -25,7 +26,7 @@ pub(crate) enum Success {
     /// The current version handled a message that the new version was not given.
     Current { fuel: u64, micros: u64 },
     /// The current version handled a message on which the new version had failed.
-    Fallback(Ticket, Regression),
+    Fallback(MessageId, Ticket, Regression),
 }
 
 /// The gradual rollout of a new plugin version. The scheduler and the plugin's tasks share it.
@@ -43,9 +44,9 @@ pub(crate) struct RolloutState {
     /// The reason why the new version is being rolled back, if it is. Once this is set, the new
     /// version gets no more messages.
     pub(crate) taken_back: Option<String>,
-    /// The messages whose work a database or the store refused to commit for the new version.
-    /// Their next delivery goes to the current version.
-    pub(crate) refused: BTreeSet<MessageId>,
+    /// The messages on which the new version has failed, and that the current version has yet to
+    /// commit, each with the kind of failure. Their next delivery goes to the current version.
+    pub(crate) refused: BTreeMap<MessageId, Outcome>,
 }
 
 impl RolloutState {
@@ -63,7 +64,8 @@ impl RolloutState {
         match success {
             Success::Next { fuel, micros, .. } => self.tally.next.add(true, fuel, micros),
             Success::Current { fuel, micros } => self.tally.current.add(true, fuel, micros),
-            Success::Fallback(ticket, regression) => {
+            Success::Fallback(message, ticket, regression) => {
+                self.refused.remove(&message);
                 self.tally.regressed(ticket, regression);
                 self.judge();
             }
@@ -80,11 +82,13 @@ impl RolloutState {
                 micros,
             } => {
                 self.tally.next.add(false, fuel, micros);
-                self.pass_to_current(message);
+                self.pass_to_current(message, Outcome::Retry);
                 return true;
             }
             Success::Current { fuel, micros } => self.tally.current.add(false, fuel, micros),
-            Success::Fallback(..) => {}
+            Success::Fallback(message, ..) => {
+                self.refused.remove(&message);
+            }
         }
         false
     }
@@ -94,14 +98,15 @@ impl RolloutState {
     pub(crate) fn count_oversized(&mut self, message: MessageId) {
         self.tally.next.handled = self.tally.next.handled.saturating_sub(1);
         self.tally.next.failed += 1;
-        self.pass_to_current(message);
+        self.pass_to_current(message, Outcome::Retry);
     }
 
-    fn pass_to_current(&mut self, message: MessageId) {
+    /// Gives the next delivery of `message` to the current version, after the new one's `failure`.
+    pub(crate) fn pass_to_current(&mut self, message: MessageId, failure: Outcome) {
         if self.refused.len() >= MAX_REFUSED {
             self.refused.pop_first();
         }
-        self.refused.insert(message);
+        self.refused.insert(message, failure);
     }
 
     /// Evaluates the rollout and returns the verdict. A verdict to roll back is final.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use oncue_core::message::MessageId;
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::rollout::{Regression, Side, Ticket};
 use oncue_store::CommitError;
@@ -41,9 +42,10 @@ impl Rollout {
     ) -> Result<CallReport, CommitError> {
         let header = &delivered.message.header;
         let ticket = Ticket::new(&self.next.digest, header.group.as_deref(), header.id);
-        let was_refused = self.status.lock().refused.remove(&header.id);
-        let mut failure = was_refused.then_some(Outcome::Retry);
-        if !was_refused && self.side(ticket, delivered) == Side::Next && handler.choose(Side::Next)
+        let mut failure = self.status.lock().refused.remove(&header.id);
+        if failure.is_none()
+            && self.side(ticket, delivered) == Side::Next
+            && handler.choose(Side::Next)
         {
             if let Some(trace) = &mut session.unit.lock().trace {
                 trace.ran_version(&self.next.digest);
@@ -89,7 +91,7 @@ impl Rollout {
         handler.choose(Side::Current);
         session.has_request_conflict.store(false, Ordering::Relaxed);
         let (report, micros) = timed_call(session, handler, delivered).await;
-        self.count_current_call(session, ticket, failure, &report, micros);
+        self.count_current_call(session, (header.id, ticket), failure, &report, micros);
         Ok(report)
     }
 
@@ -98,14 +100,22 @@ impl Rollout {
     fn count_current_call(
         &self,
         session: &LiveSession,
-        ticket: Ticket,
+        (message, ticket): (MessageId, Ticket),
         failure: Option<Outcome>,
         report: &CallReport,
         micros: u64,
     ) {
         let (is_ok, fuel, task) = (report.end == CallEnd::Ok, report.fuel, session.spec.id);
         let fallback =
-            failure.map(|outcome| Success::Fallback(ticket, Regression { task, outcome }));
+            failure.map(|outcome| Success::Fallback(message, ticket, Regression { task, outcome }));
+        // The new version may have broken the batch's database connection, for example by missing
+        // its deadline in a statement. It would do so again when the batch is repeated.
+        if let Some(failure) = failure
+            && session.sql.is_some()
+            && (is_ok || session.is_interrupted_by_database())
+        {
+            self.status.lock().pass_to_current(message, failure);
+        }
         let is_paused = self.status.lock().policy.share == 0;
         match fallback {
             Some(fallback) if is_ok => self.succeeded(session, fallback),

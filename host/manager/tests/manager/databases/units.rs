@@ -244,6 +244,60 @@ fn a_failed_next_version_leaves_no_statement_and_is_not_blamed_for_the_database(
     }
 }
 
+/// A teller whose next version fails on the payments named `slow`, and leaves the connection broken
+/// for the following call.
+struct Breaking {
+    teller: Teller,
+    side: Side,
+    is_broken: bool,
+}
+
+impl Handler for Breaking {
+    async fn call(&mut self, message: &Arc<Delivered>) -> CallReport {
+        if std::mem::take(&mut self.is_broken) {
+            let lost = query(&self.teller.0, "disconnect").await.unwrap_err();
+            return report(CallEnd::HostFailed(lost.to_string()));
+        }
+        self.is_broken =
+            self.side == Side::Next && text(&self.teller.0, message).starts_with("slow");
+        match self.is_broken {
+            true => report(super::retry()),
+            false => self.teller.call(message).await,
+        }
+    }
+
+    fn choose(&mut self, side: Side) -> bool {
+        self.side = side;
+        true
+    }
+}
+
+#[test]
+fn a_next_version_that_breaks_the_connection_of_a_batch_gets_each_message_once() {
+    let mut bank = Bank::new();
+    let process = [
+        ("grants.database", "ledger"),
+        ("rollout.share", "100"),
+        ("batch", "3"),
+    ];
+    roll_out(&mut bank.rig, &process);
+    bank.put(&["a", "slow1", "slow2"]);
+    for _ in 0..3 {
+        let session = bank.rig.next_task();
+        let mut versions = Breaking {
+            teller: Teller(Arc::clone(&session)),
+            side: Side::Current,
+            is_broken: false,
+        };
+        bank.rig.drive(drain::drain(&session, &mut versions));
+        session.finish(TaskCost::default());
+        (0..5).for_each(|_| bank.rig.advance(1_000));
+    }
+    bank.assert_booked(&["a", "slow1", "slow2"]);
+    let view = view(&mut bank.rig);
+    assert_eq!((view.next.failed, view.regressions), (2, 2));
+}
+
 /// A teller whose next version books a payment that the database refuses at the commit.
 struct Orphaning(Teller, Side);
 
