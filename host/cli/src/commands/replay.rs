@@ -79,12 +79,19 @@ pub(super) fn run(context: &Context, args: &ReplayArgs) -> Result<(), Failure> {
         .iter()
         .map(ToString::to_string)
         .collect();
-    let note = task.and_then(|task| other_failures(&task, &replayed));
+    let note = task.and_then(|task| {
+        let request = Request::get(&["tasks", &source, "case"]).query("message", replayed.first());
+        let case = context.client.ask(request).unwrap_or_default();
+        other_failures(&task, &case["others"], &replayed)
+    });
     replay::run(&context.screen, args, &recording, &on_host, note)
 }
 
 /// Returns a note if the record `task` has failures on messages other than those in `replayed`.
-fn other_failures(task: &Value, replayed: &[String]) -> Option<String> {
+///
+/// `saved` lists the messages with a saved failure. The record shows such a message as committed if
+/// only the new version of a rollout failed on it.
+fn other_failures(task: &Value, saved: &Value, replayed: &[String]) -> Option<String> {
     let listed = task["messages"].as_array()?;
     let has_failed = |message: &&Value| {
         serde_json::from_value::<Outcome>(message["outcome"].clone())
@@ -94,6 +101,13 @@ fn other_failures(task: &Value, replayed: &[String]) -> Option<String> {
         .iter()
         .filter(has_failed)
         .filter_map(|message| message["id"].as_str())
+        .chain(
+            saved
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_str),
+        )
         .filter(|id| !replayed.iter().any(|own| own.as_str() == *id))
         .collect();
     others.sort_unstable();
@@ -197,13 +211,16 @@ mod tests {
             let committed = u64::from(first == "committed");
             let task =
                 json!({"id": 7, "committed": committed, "failed": failed, "messages": messages});
-            other_failures(&task, &["b".to_owned()])
+            other_failures(&task, &Value::Null, &["b".to_owned()])
         };
         let text = note("trapped", 2).expect("a note");
         assert!(text.contains("not replayed, including on a;"), "{text}");
         assert!(text.ends_with("oncue replay 7 --message MESSAGE"), "{text}");
         assert_eq!(note("committed", 1), None);
         assert!(note("committed", 2).expect("a note").contains("may have"));
+        let rollout = json!({"id": 7, "committed": 2, "failed": 0, "messages": []});
+        let text = other_failures(&rollout, &json!(["a"]), &["b".to_owned()]).expect("a note");
+        assert!(text.contains("including on a;"), "{text}");
     }
 
     #[test]
