@@ -372,7 +372,7 @@ def _open_stream(
     else:
         raw = _file(opener(file, flags)) if opener else _open_path(file, flags)
         raw.name = os.fspath(file)
-    raw.mode = kind + "b" + "+" * ("+" in mode)
+    raw.mode = kind.replace("w", "r") + "b+" if "+" in mode else kind + "b"
     if kind == "a":
         raw.seek(0, os.SEEK_END)
     if buffering == 0:
