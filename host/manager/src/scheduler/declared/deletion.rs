@@ -15,13 +15,13 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Wait};
 use oncue_store::{Browse, Commit, MessageState, Select, Take};
 
-use self::saving::{Claimed, SavedKeys};
+use self::saving::Claimed;
 use super::{RECHECK, has_unsettled_claims};
 use crate::contract::command::{Answer, Command};
 use crate::contract::declared::DeclaredCommand;
 use crate::contract::error::ApiError;
 use crate::queues::damage::check_complete;
-use crate::queues::declared::DeletionCause;
+use crate::queues::declared::{DeletionCause, SavedKeys};
 use crate::queues::pending::{HeldBy, settlement};
 use crate::queues::{ManagerState, QueueState};
 use crate::scheduler::context::Context;
@@ -160,15 +160,20 @@ impl Deletions {
 
     pub(super) fn advance(&mut self, cx: &Context, commands: &mut CommandQueue, now: Timestamp) {
         let (mut clearing, mut has_emptied) = (0, false);
+        // Whole queues are saved one batch at a time, so that each batch sees the remaining room.
+        let is_saving = |it: &Deletion| matches!(it.step, Step::Clearing(..)) && it.saves_all();
+        let mut is_any_saving = self.by_queue.values().any(is_saving);
         for deletion in self.by_queue.values_mut() {
             deletion.poll(&cx.shared, now);
             if matches!(deletion.step, Step::Check(time) if time <= now) {
-                deletion.step = match clearing < QUEUES_AT_ONCE {
+                let must_wait = is_any_saving && deletion.saves_all();
+                deletion.step = match clearing < QUEUES_AT_ONCE && !must_wait {
                     true => deletion.check(cx, now),
                     false => Step::Check(now.after(RECHECK)),
                 };
                 deletion.poll(&cx.shared, now);
             }
+            is_any_saving |= is_saving(deletion);
             clearing += usize::from(matches!(deletion.step, Step::Clearing(..)));
             has_emptied |= matches!(deletion.step, Step::Emptied);
         }

@@ -1,6 +1,7 @@
 //! Decides what a settlement does after the store has refused its commit: retry, save rejected
 //! messages from a queue's deletion, or give up.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::{Settlement, Touched, UNIT_MESSAGES};
 use crate::queues::Phase;
 use crate::queues::consumers::held::Held;
 use crate::queues::consumers::verdict::{Verdict, keep_rejected};
-use crate::queues::declared::Reservations;
+use crate::queues::declared::{Reservations, SavedKeys};
 
 /// How long a queue pauses deliveries after the store fails to commit a client's acknowledgements,
 /// rejections or requeues, in milliseconds.
@@ -98,11 +99,13 @@ impl Settlement {
             self.waiting.push_front((held, verdict));
         }
         (self.reservations, self.has_puts) = (Reservations::default(), false);
-        let mut settles = Vec::new();
+        let (mut settles, mut keys) = (Vec::new(), BTreeMap::new());
         for (held, verdict) in std::mem::take(&mut self.waiting) {
             let queue = &held.subscribers.queue;
             if self.would_lose(&held, verdict) && settles.len() < UNIT_MESSAGES {
-                let disposition = keep_rejected(&self.shared, &held);
+                let mut disposition = keep_rejected(&self.shared, &held);
+                let keys: &SavedKeys = keys.entry(queue.name.clone()).or_default();
+                keys.add_to(&self.shared, &mut disposition, held.id, None);
                 settles.push(Settle {
                     queue: queue.name.clone(),
                     sequence: held.id.sequence,

@@ -1,39 +1,13 @@
 //! Decides which messages a queue's deletion saves on the dead-letter queue.
 
-use std::cell::OnceCell;
-use std::collections::BTreeMap;
-
 use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Disposition, IdempotencyKey, PendingPut, Settle};
+use oncue_core::unit_of_work::{Disposition, Settle};
 
 use super::{CLEAR_BATCH, Deletion};
 use crate::queues::ManagerState;
 use crate::queues::declared::queue_gone_fix;
-
-/// The maximum number of a queue's idempotency keys that its deletion reads.
-const MAX_KEYS: usize = 10_000;
-
-/// The idempotency keys of a queue that is being deleted, which are read at first use. A saved
-/// message keeps its key, so that a redrive notices if the sender has repeated the put.
-#[derive(Default)]
-pub(super) struct SavedKeys(OnceCell<Option<BTreeMap<MessageId, IdempotencyKey>>>);
-
-impl SavedKeys {
-    /// Returns the keys by message, or `None` if they are too many or cannot be read.
-    fn get(
-        &self,
-        shared: &ManagerState,
-        queue: &QueueName,
-    ) -> Option<&BTreeMap<MessageId, IdempotencyKey>> {
-        let read = || {
-            let keys = shared.store.keys(queue, "", MAX_KEYS + 1).ok()?;
-            (keys.len() <= MAX_KEYS).then(|| keys.into_iter().map(|it| (it.id, it.key)).collect())
-        };
-        self.0.get_or_init(read).as_ref()
-    }
-}
 
 /// A message that a deletion has locked.
 pub(super) struct Claimed {
@@ -43,10 +17,16 @@ pub(super) struct Claimed {
 }
 
 impl Deletion {
+    /// Returns whether the queue still has messages, and all of them must be saved.
+    pub(super) fn saves_all(&self) -> bool {
+        let declared = self.queue.declared.as_ref();
+        declared.is_some_and(|it| it.unsettled.includes_all()) && self.queue.depth() > 0
+    }
+
     /// Returns whether a deletion that saves every message must wait for free space, or for the
     /// dead-letter queue to be drained. The records could use up the space that removals need.
     pub(super) fn lacks_room_to_save(&self, shared: &ManagerState) -> bool {
-        (self.queue.declared.as_ref()).is_some_and(|it| it.unsettled.includes_all())
+        self.saves_all()
             && shared.depth(&QueueName::dead_letter()) >= CLEAR_BATCH as u64
             && shared.store.status().stopped.is_some()
     }
@@ -63,23 +43,8 @@ impl Deletion {
             true => shared.keep_from_deletion(&queue),
             false => self.disposition(shared, sequence, now),
         };
-        if let Disposition::Move {
-            record: Some(record),
-            ..
-        } = &mut disposition
-        {
-            let keys = self.keys.get(shared, &queue);
-            if keys.is_none() {
-                record.detail += ". Its idempotency key was not saved, so first check that its \
-                                  sender has not repeated the put";
-            }
-            let (due, key) = (
-                message.due,
-                keys.and_then(|it| it.get(&message.id)).cloned(),
-            );
-            record.pending =
-                (due.is_some() || key.is_some()).then(|| Box::new(PendingPut { due, key }));
-        }
+        self.keys
+            .add_to(shared, &mut disposition, message.id, message.due);
         Settle {
             queue,
             sequence,
