@@ -108,7 +108,7 @@ def _truncated_quotient(dividend: str, divisor: str) -> str:
 
 def _without_domain(kind: Any) -> Any:
     """Returns the base type of a domain if that has a length. A cast to the domain would silently
-    cut a longer value. An array needs no such care, because PostgreSQL checks it as input."""
+    cut a longer value. An array keeps its type, and PostgreSQL checks its strings as input."""
     base_type = kind
     while isinstance(base_type, DOMAIN):
         base_type = base_type.data_type
@@ -248,6 +248,24 @@ class _Compiler(base.PGCompiler):
 
 class _Array(ARRAY[Any]):
     render_bind_cast = True
+
+    def bind_processor(self, dialect: Any) -> Any:
+        """Refuses other values than strings for a text domain, whose cast would cut them."""
+        convert: Any = super().bind_processor(dialect)
+        base_type: Any = self.item_type
+        while isinstance(base_type, DOMAIN):
+            base_type = base_type.data_type
+        is_text = isinstance(base_type, types.String) and not isinstance(base_type, types.Enum)
+        if base_type is self.item_type or not is_text:
+            return convert
+
+        def checked(value: Any) -> Any:
+            items = convert(value)
+            if not all(it is None or isinstance(it, str) for it in items or ()):
+                raise sql.DataError("an array of a text domain takes only strings; call str()")
+            return items
+
+        return checked
 
     def result_processor(self, dialect: Any, coltype: object) -> Any:
         """Refuses an array that arrives as text, which SQLAlchemy would split into characters."""
