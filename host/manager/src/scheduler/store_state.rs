@@ -137,7 +137,9 @@ fn stop_detail(why: StopReason) -> String {
         StopReason::Full => "its disk is full or nearly full, or a quota or file limit was reached",
         StopReason::Damaged => "a flush failed on corrupt data",
         StopReason::SyncFailed => "a write or sync to its disk failed",
-        StopReason::Stalled => "a commit or a read has been waiting for its disk for over a minute",
+        StopReason::Stalled => {
+            return "the store has been waiting for its disk for over a minute".to_owned();
+        }
         StopReason::Missing => "its directory or files were truncated, deleted, moved or replaced",
         StopReason::Unconfirmed | StopReason::Moved => "this host may no longer own it",
         StopReason::Closed => "it was closed",
