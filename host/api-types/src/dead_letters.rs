@@ -74,8 +74,9 @@ api_types! {
         ///
         /// The reasons are `in-flight`, `queue-missing`, `queue-clearing`, `queue-full`,
         /// `not-permitted`, `repeats-transaction`, `repeats-request`, `reorders-group`,
-        /// `awaits-resent-copy`, `uncertain-order`, `forbidden-key`, `duplicate`, `not-due` and
-        /// `key-unreadable`. The reason is `hidden` if the caller may not see the original queue.
+        /// `awaits-resent-copy`, `uncertain-order`, `forbidden-key`, `duplicate`, `not-due`,
+        /// `key-unreadable` and `key-unchecked`. The reason is `hidden` if the caller may not see
+        /// the original queue.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         pub stayed_reasons: BTreeMap<String, u64>,
         /// The number of messages that were not moved because they would overtake an older message

@@ -46,6 +46,10 @@ pub struct FilterRequest {
     /// are then delivered a second time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub include_resent: Option<bool>,
+    /// Whether a redrive also moves dead letters whose idempotency key the queue may have
+    /// forgotten. If the producer has repeated such a put, the message is delivered twice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub include_unchecked: Option<bool>,
 }
 
 /// A request to return a leased message to its queue as a failed attempt.

@@ -125,6 +125,10 @@ pub(crate) struct IncludeArgs {
     /// content is then delivered a second time
     #[arg(long)]
     pub(crate) include_resent: bool,
+    /// Also redrive dead letters whose idempotency key the queue may have forgotten; they are
+    /// duplicates if their producer has repeated the put
+    #[arg(long)]
+    pub(crate) include_unchecked: bool,
 }
 
 /// Options that filter dead letters.

@@ -6,12 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oncue_core::declared::Declaration;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Adopted, IdempotencyKey, Put, UsedKey};
 use oncue_store::StoreError;
 
-use super::dead_letters::SkipReason;
+use super::dead_letters::{DeadLetterFilter, SkipReason, group_of};
 use crate::queues::ManagerState;
 
 /// Returns the idempotency key of a put that was diverted to the dead-letter queue instead of its
@@ -51,6 +52,34 @@ fn renewed_key(
     (window > 0).then_some((queue, key))
 }
 
+/// Returns whether `queue` may have accepted a retry of the put of `message` and forgotten its key
+/// since. `message` has wall-clock times.
+fn may_have_forgotten(shared: &ManagerState, queue: &QueueName, message: &Message) -> bool {
+    let route = shared.route(queue).ok();
+    let Some(route) = route.filter(|_| pending_key(message).is_some()) else {
+        return false;
+    };
+    // For a remote queue, the local definition stands in for that of the home.
+    let window = route.attributes.idempotency_window;
+    // A temporary queue may have been deleted with its keys, and declared again.
+    let is_temporary = route
+        .queue
+        .declaration()
+        .is_some_and(Declaration::is_temporary);
+    window > 0 && (is_temporary || shared.wall().since(message.header.put_time) >= window)
+}
+
+/// Returns whether a later put with the key of `message` is still on `queue`, where the group's
+/// later dead letters would overtake it.
+fn is_retry_queued(shared: &ManagerState, queue: &QueueName, message: &Message) -> bool {
+    let (store, header) = (&shared.store, &message.header);
+    let known =
+        pending_key(message).and_then(|it| store.key(queue, &it.key, header.put_time).ok()?);
+    known.is_some_and(|it| {
+        it.id.sequence > header.id.sequence && !matches!(store.find(queue, it.id), Ok(None))
+    })
+}
+
 /// Returns the record that a dead letter keeps after a redrive, ready to be stored. `browsed` is
 /// its current record, with wall-clock times.
 pub(super) fn kept_record(shared: &ManagerState, browsed: &DeadLetter) -> Option<Box<DeadLetter>> {
@@ -71,11 +100,11 @@ pub(super) struct PendingChecks {
     /// The idempotency keys seen so far in this redrive, used to detect duplicates. Maps `(queue,
     /// key)` to the body hash of the first message with that key.
     digests: BTreeMap<(QueueName, String), Option<[u8; 32]>>,
-    /// The message groups that are blocked for the rest of this redrive, as `(queue, group)`.
+    /// The message groups that are blocked for the rest of this redrive, each with the reason.
     ///
     /// A group is blocked once one of its messages cannot be redriven yet, so that later messages
     /// do not overtake it.
-    waiting: BTreeSet<(QueueName, String)>,
+    waiting: BTreeMap<(QueueName, String), SkipReason>,
 }
 
 impl PendingChecks {
@@ -87,6 +116,7 @@ impl PendingChecks {
         shared: &ManagerState,
         message: &Message,
         record: &DeadLetter,
+        filter: &DeadLetterFilter,
     ) -> Result<(), SkipReason> {
         // Order matters in two ways. A message that must wait blocks the later messages of its
         // group. Of several messages with one idempotency key, the first is kept and the rest are
@@ -97,27 +127,48 @@ impl PendingChecks {
         let queue = shared.localized(&record.queue);
         let route = shared.route(&queue).ok();
         let is_local = route.as_ref().is_none_or(|it| it.remote().is_none());
-        let group = message.header.group.clone().map(|it| (queue.clone(), it));
+        let group = group_of(message, record).map(|(to, name)| (shared.localized(&to), name));
         // A delay needs a new id, but the id orders a group and identifies a restored message.
-        let keeps_id = group.is_some() || shared.is_restored(message) || route.is_none();
-        let must_wait = (is_local && keeps_id && record.due_after(shared.wall()).is_some())
-            || group.as_ref().is_some_and(|it| self.waiting.contains(it));
-        // While the queue moves, its keys may already have been copied to the other queue manager.
-        let is_moving = pending_key(message).is_some() && shared.check_no_move(&queue).is_err();
-        if !must_wait
-            && !is_moving
-            && let Ok(is_duplicate) = self.check_key(shared, &queue, message)
-        {
-            return match is_duplicate {
-                true => Err(SkipReason::Duplicate),
-                false => Ok(()),
-            };
+        let keeps_id =
+            message.header.group.is_some() || shared.is_restored(message) || route.is_none();
+        let blocked = group.as_ref().and_then(|it| self.waiting.get(it)).copied();
+        // The operator has already checked a message that is in doubt.
+        let needs_proof = !filter.include_unchecked && record.reason != DeadLetterReason::InDoubt;
+        let reason = if is_local && keeps_id && record.due_after(shared.wall()).is_some() {
+            SkipReason::NotDue
+        } else if pending_key(message).is_some() && shared.check_no_move(&queue).is_err() {
+            // The queue's keys may already have been copied to the other queue manager.
+            SkipReason::KeyUnreadable
+        } else {
+            match (self.check_key(shared, &queue, message), blocked) {
+                (Err(_), _) => SkipReason::KeyUnreadable,
+                (Ok(true), _) => SkipReason::Duplicate,
+                (Ok(false), Some(reason)) => reason,
+                (Ok(false), None) if needs_proof && may_have_forgotten(shared, &queue, message) => {
+                    SkipReason::KeyUnchecked
+                }
+                (Ok(false), None) => {
+                    self.remember_key(shared, &queue, message);
+                    return Ok(());
+                }
+            }
+        };
+        if let Some(group) = group.filter(|_| blocked.is_none()) {
+            if reason != SkipReason::Duplicate {
+                self.waiting.insert(group, reason);
+            } else if filter.ids.is_empty() && is_retry_queued(shared, &queue, message) {
+                self.waiting.insert(group, SkipReason::AwaitsResentCopy);
+            }
         }
-        self.waiting.extend(group);
-        Err(match must_wait {
-            true => SkipReason::NotDue,
-            false => SkipReason::KeyUnreadable,
-        })
+        Err(reason)
+    }
+
+    fn remember_key(&mut self, shared: &ManagerState, queue: &QueueName, message: &Message) {
+        if let Some((queue, key)) = renewed_key(shared, queue, message) {
+            self.digests
+                .entry((queue, key.key))
+                .or_insert(key.body_digest);
+        }
     }
 
     /// Returns whether redriving `message` would create a duplicate on `queue`.
@@ -125,7 +176,7 @@ impl PendingChecks {
     /// A duplicate has the same idempotency key and content as an earlier put, or as an earlier
     /// message of this redrive.
     fn check_key(
-        &mut self,
+        &self,
         shared: &ManagerState,
         queue: &QueueName,
         message: &Message,
@@ -140,7 +191,6 @@ impl PendingChecks {
             stored.map(|it| it.body_digest),
             self.digests.get(&name).copied(),
         ];
-        self.digests.entry(name).or_insert(key.body_digest);
         let mut earlier = earlier.into_iter().flatten();
         Ok(earlier.any(|it| !key.conflicts_with(it, message.header.persistent)))
     }

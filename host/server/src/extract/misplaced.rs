@@ -44,7 +44,7 @@ const SELECTORS: [&str; 8] = [
 /// one is rejected.
 ///
 /// [`SELECTORS`] lists more such names.
-const OPTIONS: [&str; 15] = [
+const OPTIONS: [&str; 16] = [
     "to",
     "force",
     "remove",
@@ -57,6 +57,7 @@ const OPTIONS: [&str; 15] = [
     "allow-unroutable",
     "include-expired",
     "include-resent",
+    "include-unchecked",
     "leave-state",
     "reuse-state",
     "allow-reorder",

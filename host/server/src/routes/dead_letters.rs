@@ -131,6 +131,7 @@ async fn filter(fields: &Fields, query: Query) -> RouteResult<DeadLetterFilter> 
             "max",
             "include-expired",
             "include-resent",
+            "include-unchecked",
         ],
         |filter: &mut DeadLetterFilter, name, value| {
             match name {
@@ -143,6 +144,7 @@ async fn filter(fields: &Fields, query: Query) -> RouteResult<DeadLetterFilter> 
                 }
                 "include-expired" => filter.include_expired = boolean(value)?,
                 "include-resent" => filter.include_resent = boolean(value)?,
+                "include-unchecked" => filter.include_unchecked = boolean(value)?,
                 _ => filter.max = integer(value, 1, MAX_REDRIVE as u64)?,
             }
             Ok(())

@@ -26,6 +26,7 @@ pub(super) fn redrive(context: &Context, args: &RedriveArgs) -> Result<(), Failu
         |queue, mut filter| {
             filter.include_expired = args.include.include_expired.then_some(true);
             filter.include_resent = args.include.include_resent.then_some(true);
+            filter.include_unchecked = args.include.include_unchecked.then_some(true);
             redrive_by(context, queue, &filter)
         },
     )

@@ -43,6 +43,8 @@ pub struct DeadLetterFilter {
     pub include_expired: bool,
     /// Whether a redrive includes dead letters of which an operator has already sent a copy.
     pub include_resent: bool,
+    /// Whether a redrive includes dead letters whose idempotency key the queue may have forgotten.
+    pub include_unchecked: bool,
     /// Redacts the parts of a dead letter's error text that the caller may not see. `cause` and
     /// `detail` are matched against the redacted text.
     pub redactor: Redactor,

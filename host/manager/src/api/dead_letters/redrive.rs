@@ -44,6 +44,7 @@ impl DeadLetters<'_> {
     /// - Messages that may arrive out of order in their group. Select them by id.
     /// - Messages that have expired or were already resent. Set `include_expired` or
     ///   `include_resent`.
+    /// - Messages whose idempotency key the queue may have forgotten. Set `include_unchecked`.
     ///
     /// # Errors
     /// `unknown-queue`, `plugin-loading`, or a failed write.
@@ -76,7 +77,7 @@ impl DeadLetters<'_> {
                 return None;
             }
             pending
-                .admit(self.shared, message, record)
+                .admit(self.shared, message, record, filter)
                 .map_err(&mut skip)
                 .ok()?;
             if !room.admit(self.shared, &origin, &message.header) {

@@ -31,6 +31,7 @@ pub enum SkipReason {
     Duplicate,
     NotDue,
     KeyUnreadable,
+    KeyUnchecked,
     Hidden,
 }
 
@@ -41,8 +42,9 @@ const REORDERS_GROUP: &str = "\
     moving or retry queue, or because it has a new id. To redrive anyway, select the \
     messages by id";
 const AWAITS_RESENT_COPY: &str = "\
-    the original queue has a resent copy that may belong before this message in its \
-    group. Redrive by id now the dead letters that must go ahead of the copy. For the \
+    the original queue has a resent copy or a repeated put that may belong before this \
+    message in its group. \
+    Redrive by id now the dead letters that must go ahead of the copy. For the \
     others, repeat the redrive when the copy has been handled. Waiting messages of \
     the group will then go first, even later ones";
 const UNCERTAIN_ORDER: &str = "\
@@ -51,8 +53,14 @@ const UNCERTAIN_ORDER: &str = "\
     Redrive them by id, one at a time and in the right order. Wait until each has \
     been handled before you redrive the next";
 
+const KEY_UNCHECKED: &str = "\
+    this message, or an earlier one of its group, may be a duplicate. Its idempotency key \
+    cannot be checked, because the put is older than the queue's idempotency-window or the \
+    queue is temporary. If the producer has not repeated the put, run \"oncue dlq redrive\" \
+    with --include-unchecked";
+
 impl SkipReason {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::InFlight,
         Self::QueueMissing,
         Self::QueueClearing,
@@ -67,6 +75,7 @@ impl SkipReason {
         Self::Duplicate,
         Self::NotDue,
         Self::KeyUnreadable,
+        Self::KeyUnchecked,
         Self::Hidden,
     ];
 
@@ -88,6 +97,7 @@ impl SkipReason {
             Self::Duplicate => "duplicate",
             Self::NotDue => "not-due",
             Self::KeyUnreadable => "key-unreadable",
+            Self::KeyUnchecked => "key-unchecked",
             Self::Hidden => "hidden",
         }
     }
@@ -151,6 +161,7 @@ impl SkipReason {
                 "the message's idempotency key could not be checked. If the original queue is \
                  moving, repeat the redrive after the move. Otherwise, see \"oncue alarms\""
             }
+            Self::KeyUnchecked => KEY_UNCHECKED,
             Self::Hidden => {
                 "the reason is hidden, because your token has no right on the message's original \
                  queue"

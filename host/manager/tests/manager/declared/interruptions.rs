@@ -2,7 +2,7 @@
 
 use oncue_core::declared::Declaration;
 use oncue_manager::ManagerConfig;
-use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::api::{DeadLetterFilter, SkipReason};
 use oncue_manager::contract::consumer::{Ending, Outcome, Subscribe};
 use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::PutOptions;
@@ -62,7 +62,7 @@ fn a_full_store_keeps_a_rejected_message_of_an_auto_delete_queue() {
         new_queue("q", declaration, &Connection::default()),
     )
     .unwrap();
-    rig.put("q", "a");
+    put_keyed(&mut rig, "a", None);
     let mut receiver = open(&mut rig);
     receiver.subscribe(Subscribe::new(name("q"), 0)).unwrap();
     assert_eq!(deliveries(&mut rig, &mut receiver).len(), 1);
@@ -77,6 +77,10 @@ fn a_full_store_keeps_a_rejected_message_of_an_auto_delete_queue() {
     }
     assert!(!is_stored(&rig, "q"));
     assert_eq!(rig.bodies("oncue.dead-letter"), ["a"]);
+    store.set_full(false);
+    declare(&mut rig, "q", &[]);
+    put_keyed(&mut rig, "a", None);
+    assert_eq!(redrive(&mut rig, false), [SkipReason::Duplicate]);
 }
 
 #[test]
@@ -202,30 +206,72 @@ fn saving_a_whole_queue_leaves_a_full_store_room_for_removals() {
     }
 }
 
-#[test]
-fn a_redrive_skips_a_saved_message_whose_put_was_repeated() {
+/// Puts `key` to `q`, as both body and idempotency key.
+fn put_keyed(rig: &mut Rig, key: &str, group: Option<&str>) {
+    let options = PutOptions {
+        idempotency_key: Some(key.to_owned()),
+        group: group.map(str::to_owned),
+        ..PutOptions::default()
+    };
+    rig.put_with("q", key, options);
+}
+
+/// Redrives all dead letters, and returns the reasons for which some stayed.
+fn redrive(rig: &mut Rig, include_unchecked: bool) -> Vec<SkipReason> {
+    let filter = DeadLetterFilter {
+        include_unchecked,
+        ..DeadLetterFilter::default()
+    };
+    let (handle, dead) = (rig.handle.clone(), name("oncue.dead-letter"));
+    let done = rig.ask(handle.dead_letters().redrive(&dead, &filter));
+    done.unwrap().skips_by_reason().into_keys().collect()
+}
+
+/// Returns a host whose start has deleted `q`, and saved its keyed messages 1, 2 and 3.
+fn with_saved_keys(group: Option<&str>) -> Rig {
     let (mut rig, _store) = Rig::faulty();
     exclusive_with_exchange(&mut rig);
-    let put = |rig: &mut Rig, key: &str| {
-        let options = PutOptions {
-            idempotency_key: Some(key.to_owned()),
-            ..PutOptions::default()
-        };
-        rig.put_with("q", key, options);
-    };
-    put(&mut rig, "repeated");
-    put(&mut rig, "single");
+    for key in ["1", "2", "3"] {
+        put_keyed(&mut rig, key, group);
+    }
     let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
     rig.settle();
+    rig
+}
+
+#[test]
+fn a_redrive_skips_a_saved_message_whose_put_was_repeated() {
+    let mut rig = with_saved_keys(None);
     declare(&mut rig, "q", &[]);
-    put(&mut rig, "repeated");
-    let (handle, all) = (rig.handle.clone(), DeadLetterFilter::default());
-    rig.ask(
-        handle
-            .dead_letters()
-            .redrive(&name("oncue.dead-letter"), &all),
-    )
-    .unwrap();
-    put(&mut rig, "single");
-    assert_eq!(rig.bodies("q"), ["single", "repeated"]);
+    put_keyed(&mut rig, "2", None);
+    assert_eq!(redrive(&mut rig, false), [SkipReason::Duplicate]);
+    put_keyed(&mut rig, "3", None);
+    assert_eq!(rig.bodies("q"), ["1", "3", "2"]);
+}
+
+#[test]
+fn a_redrive_does_not_overtake_the_repeated_put_of_a_group() {
+    let mut rig = with_saved_keys(Some("g"));
+    declare(&mut rig, "q", &[]);
+    put_keyed(&mut rig, "2", Some("g"));
+    let reasons = [SkipReason::AwaitsResentCopy, SkipReason::Duplicate];
+    assert_eq!(redrive(&mut rig, false), reasons);
+    assert_eq!(rig.bodies("q"), ["1", "2"]);
+}
+
+#[test]
+fn a_redrive_needs_consent_if_the_queue_may_have_forgotten_a_key() {
+    for is_temporary in [false, true] {
+        let mut rig = with_saved_keys(None);
+        if is_temporary {
+            exclusive_with_exchange(&mut rig);
+        } else {
+            declare(&mut rig, "q", &[]);
+            rig.advance(600_001);
+        }
+        assert_eq!(redrive(&mut rig, false), [SkipReason::KeyUnchecked]);
+        assert_eq!(rig.depth("q"), 0);
+        assert_eq!(redrive(&mut rig, true), []);
+        assert_eq!(rig.bodies("q"), ["1", "2", "3"]);
+    }
 }
