@@ -120,6 +120,14 @@ def _without_domain(kind: Any) -> Any:
     return base_type if getattr(base_type, "length", None) else kind
 
 
+def _is_text_domain(kind: Any, dialect: Any) -> bool:
+    has_domain = False
+    while isinstance(kind, (DOMAIN, types.TypeDecorator)):
+        has_domain |= isinstance(kind, DOMAIN)
+        kind = kind.data_type if isinstance(kind, DOMAIN) else kind.load_dialect_impl(dialect)
+    return has_domain and isinstance(kind, types.String) and not isinstance(kind, types.Enum)
+
+
 def _check_factor(value: object, cast: str) -> None:
     """Raises an error if a factor's fraction is so small that it may be a rounding error."""
     if _would_change(value, FACTOR, cast) and not _would_change(value, DECORATED, cast):
@@ -252,11 +260,7 @@ class _Array(ARRAY[Any]):
     def bind_processor(self, dialect: Any) -> Any:
         """Refuses other values than strings for a text domain, whose cast would cut them."""
         convert: Any = super().bind_processor(dialect)
-        base_type: Any = self.item_type
-        while isinstance(base_type, DOMAIN):
-            base_type = base_type.data_type
-        is_text = isinstance(base_type, types.String) and not isinstance(base_type, types.Enum)
-        if base_type is self.item_type or not is_text:
+        if not _is_text_domain(self.item_type, dialect):
             return convert
 
         def checked(value: Any) -> Any:
