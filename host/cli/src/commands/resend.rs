@@ -190,9 +190,19 @@ fn warn_of_order(context: &Context, original: Option<&MessageJson>) {
     }
 }
 
-/// Warns if the copy lacks the expiry time of `original`, or has a new body that keeps the
-/// original's compression label.
+/// Warns if the copy lacks the key or the expiry time of `original`, or has a new body that keeps
+/// the original's compression label.
 fn warn_of_headers(context: &Context, args: &ResendArgs, original: &MessageJson, is_edited: bool) {
+    let pending = original
+        .dead_letter
+        .as_ref()
+        .and_then(|it| it.pending.as_ref());
+    if pending.is_some_and(|it| it.had_idempotency_key) {
+        context.screen.warn_incomplete(
+            "the copy does not have the original's idempotency key, so it is a duplicate if the \
+             producer has repeated its put",
+        );
+    }
     let has_expired = original.dead_letter.as_ref().is_some_and(|it| it.expired);
     if has_expired {
         let warning = "the original has expired, but its copy can still be handled";

@@ -8,15 +8,13 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{PendingPut, PutAnswer};
 
 use crate::contract::put::{COPY_KEY_PREFIX, MAX_DELAY, MAX_TEXT, is_valid_key};
+use crate::queues::key_history::LOST_KEY;
 
 /// The prefix added to a queue manager's name when the name cannot be verified.
 ///
 /// For example, a remote sender may report that a dead letter came from `orders@paris`. Unless the
 /// sender is authenticated as `paris`, the source is recorded as `orders@unverified.paris`.
 pub(super) const UNVERIFIED: &str = "unverified.";
-
-/// The start of the warning about a removed idempotency key.
-const LOST_KEY: &str = "the message's idempotency key was removed";
 
 /// Why an imported dead letter loses its idempotency key.
 const NOT_EXPORTED: &str = "an export does not contain the key";

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_core::declared::Declaration;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Adopted, IdempotencyKey, Put, UsedKey};
@@ -14,6 +13,7 @@ use oncue_store::StoreError;
 
 use super::dead_letters::{DeadLetterFilter, SkipReason, group_of};
 use crate::queues::ManagerState;
+use crate::queues::key_history::LOST_KEY;
 
 /// Returns the idempotency key of a put that was diverted to the dead-letter queue instead of its
 /// destination. The key is not used for deduplication until the message is redriven.
@@ -55,28 +55,43 @@ fn renewed_key(
 /// Returns whether `queue` may have accepted a retry of the put of `message` and forgotten its key
 /// since. `message` has wall-clock times.
 fn may_have_forgotten(shared: &ManagerState, queue: &QueueName, message: &Message) -> bool {
-    let route = shared.route(queue).ok();
-    let Some(route) = route.filter(|_| pending_key(message).is_some()) else {
-        return false;
+    if pending_key(message).is_none() {
+        return message.dead_letter.as_deref().is_some_and(has_lost_key);
+    }
+    // This host cannot tell what a remote queue remembers.
+    let Some(route) = shared.route(queue).ok().filter(|it| it.remote().is_none()) else {
+        return true;
     };
-    // For a remote queue, the local definition stands in for that of the home.
-    let window = route.attributes.idempotency_window;
-    // A temporary queue may have been deleted with its keys, and declared again.
-    let is_temporary = route
-        .queue
-        .declaration()
-        .is_some_and(Declaration::is_temporary);
-    window > 0 && (is_temporary || shared.wall().since(message.header.put_time) >= window)
+    let (window, put_time) = (route.attributes.idempotency_window, message.header.put_time);
+    let complete_since = shared.to_wall(shared.key_history.complete_since(queue));
+    window > 0 && (put_time < complete_since || shared.wall().since(put_time) >= window)
 }
 
-/// Returns whether a later put with the key of `message` is still on `queue`, where the group's
-/// later dead letters would overtake it.
-fn is_retry_queued(shared: &ManagerState, queue: &QueueName, message: &Message) -> bool {
+fn has_lost_key(record: &DeadLetter) -> bool {
+    record.task.is_none() && record.detail.starts_with(LOST_KEY)
+}
+
+/// Returns why the dead letters behind the duplicate `message` must stay, if they could overtake
+/// the later put that repeated it.
+fn hold_behind_retry(
+    shared: &ManagerState,
+    queue: &QueueName,
+    message: &Message,
+) -> Option<SkipReason> {
     let (store, header) = (&shared.store, &message.header);
-    let known =
-        pending_key(message).and_then(|it| store.key(queue, &it.key, header.put_time).ok()?);
-    known.is_some_and(|it| {
-        it.id.sequence > header.id.sequence && !matches!(store.find(queue, it.id), Ok(None))
+    let retry = store
+        .key(queue, &pending_key(message)?.key, header.put_time)
+        .ok()??
+        .id;
+    if retry.sequence <= header.id.sequence
+        || matches!(store.has_message(retry.sequence), Ok(false))
+    {
+        return None;
+    }
+    Some(match store.find(queue, retry) {
+        Ok(Some(_)) => SkipReason::AwaitsResentCopy,
+        // The retry has failed, and is a dead letter too.
+        _ => SkipReason::UncertainOrder,
     })
 }
 
@@ -121,7 +136,7 @@ impl PendingChecks {
         // Order matters in two ways. A message that must wait blocks the later messages of its
         // group. Of several messages with one idempotency key, the first is kept and the rest are
         // duplicates.
-        if record.pending.is_none() && self.waiting.is_empty() {
+        if record.pending.is_none() && !has_lost_key(record) && self.waiting.is_empty() {
             return Ok(());
         }
         let queue = shared.localized(&record.queue);
@@ -156,8 +171,10 @@ impl PendingChecks {
         if let Some(group) = group.filter(|_| blocked.is_none()) {
             if reason != SkipReason::Duplicate {
                 self.waiting.insert(group, reason);
-            } else if filter.ids.is_empty() && is_retry_queued(shared, &queue, message) {
-                self.waiting.insert(group, SkipReason::AwaitsResentCopy);
+            } else if filter.ids.is_empty()
+                && let Some(hold) = hold_behind_retry(shared, &queue, message)
+            {
+                self.waiting.insert(group, hold);
             }
         }
         Err(reason)

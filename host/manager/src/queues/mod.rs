@@ -23,6 +23,7 @@ pub(crate) mod forward_failures;
 mod history;
 pub(crate) mod homes;
 pub mod in_flight;
+pub(crate) mod key_history;
 pub(crate) mod lease_end;
 pub(crate) mod lost_marks;
 mod manifest_backouts;
@@ -117,6 +118,7 @@ pub struct ManagerState {
     pub(crate) alternate_losses: alternates::AlternateLosses,
     pub(crate) manifest_backouts: manifest_backouts::ManifestBackouts,
     pub(crate) moved_puts: moved_puts::MovedPuts,
+    pub(crate) key_history: key_history::KeyHistory,
     /// The messages that handlers are working on, recorded for crash recovery.
     pub in_flight: InFlight,
     /// The history of recent messages: which message led to each one, and what happened to it.
@@ -244,6 +246,7 @@ impl ManagerState {
             alternate_losses: alternates::AlternateLosses::default(),
             manifest_backouts: manifest_backouts::ManifestBackouts::default(),
             moved_puts: moved_puts::MovedPuts::default(),
+            key_history: key_history::KeyHistory::default(),
             history: History::default(),
             metrics: Metrics::default(),
             alarm_counts: AlarmCounts::default(),
@@ -338,6 +341,7 @@ impl ManagerState {
         if let Some(queue_state) = removed {
             queue_state.gone.store(true, Ordering::SeqCst);
             self.moved_puts.forget(queue);
+            self.key_history.reset(queue, self.now());
             self.forget_consumers(queue);
             queue_state.arrivals.notify_waiters();
         }

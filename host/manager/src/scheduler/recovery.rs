@@ -76,6 +76,7 @@ impl Manager {
             .await?;
         hold_recovered(&self.shared, doubts)?;
         self.follow_wall_clock();
+        self.shared.key_history.reset_all(self.shared.now());
         Inheritance::pass_on(&self.shared);
         self.recover_moves(recovered)?;
         if let Some(bytes) = find(recovered, RecordKind::Host, RESTORED_ROW) {

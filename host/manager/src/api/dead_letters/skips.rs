@@ -53,11 +53,18 @@ const UNCERTAIN_ORDER: &str = "\
     Redrive them by id, one at a time and in the right order. Wait until each has \
     been handled before you redrive the next";
 
+// The explanations for the skips that prevent a duplicate.
+const DUPLICATE: &str = "\
+    a message with the same idempotency key and the same content was already put or \
+    redriven to the original queue. If the dead letter is a retry of that put, discard it. \
+    If it has a group, first wait until that put has been handled, or the group's later dead \
+    letters can overtake it. If the producer reused the key for a new message, use \
+    \"oncue message resend\" with --remove";
 const KEY_UNCHECKED: &str = "\
-    this message, or an earlier one of its group, may be a duplicate. Its idempotency key \
-    cannot be checked, because the put is older than the queue's idempotency-window or the \
-    queue is temporary. If the producer has not repeated the put, run \"oncue dlq redrive\" \
-    with --include-unchecked";
+    this message, or an earlier one of its group, may be a duplicate. The host cannot tell \
+    whether its idempotency key was used again, for example because the key would have \
+    expired by now. If the producer has not repeated the put, run \"oncue dlq redrive\" with \
+    --include-unchecked";
 
 impl SkipReason {
     pub const ALL: [Self; 16] = [
@@ -147,12 +154,7 @@ impl SkipReason {
                  that your token may not put to, and dead-lettering could send the message there. \
                  Use a token that has the right \"put\" on that queue"
             }
-            Self::Duplicate => {
-                "a message with the same idempotency key and the same content was already put or \
-                 redriven to the original queue. If the dead letter is a retry of that put, \
-                 discard it. If the producer reused the key for a new message, use \"oncue message \
-                 resend\" with --remove"
-            }
+            Self::Duplicate => DUPLICATE,
             Self::NotDue => {
                 "this message, or an earlier message in its group, is delayed and is not due yet; \
                  repeat the redrive later"

@@ -9,6 +9,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, IdempotencyKey, PendingPut};
 
 use crate::queues::ManagerState;
+use crate::queues::key_history::LOST_KEY;
 
 /// The maximum number of a queue's idempotency keys that are read.
 const MAX_KEYS: usize = 10_000;
@@ -40,8 +41,11 @@ impl SavedKeys {
             (keys.len() <= MAX_KEYS).then(|| keys.into_iter().map(|it| (it.id, it.key)).collect())
         });
         if keys.is_none() {
-            record.detail += ". Its idempotency key was not saved, so first check that its sender \
-                              has not repeated the put";
+            record.detail = format!(
+                "{LOST_KEY}, if it had one, because its queue's keys were too many or unreadable. \
+                 Its error: {detail}",
+                detail = record.detail
+            );
         }
         let key = keys.as_ref().and_then(|it| it.get(&id)).cloned();
         record.pending =

@@ -187,6 +187,8 @@ impl Manager {
         if let Some(entry) = self.cx.catalog.queues.get_mut(name) {
             if let Some(queue_state) = self.shared.queue_state(name) {
                 queue_state.renew_if_kept(now);
+                let old = queue_state.attributes.load_full();
+                (self.shared.key_history).redefined(name, &old, &entry.attributes, now);
                 queue_state.attributes.store(Arc::clone(&entry.attributes));
                 if self.shared.consumers.count(name) > 0 {
                     // Enabling `get` resumes subscriptions, and a new home ends them.

@@ -261,17 +261,43 @@ fn a_redrive_does_not_overtake_the_repeated_put_of_a_group() {
 
 #[test]
 fn a_redrive_needs_consent_if_the_queue_may_have_forgotten_a_key() {
-    for is_temporary in [false, true] {
+    for cause in ["age", "restart", "window", "deletion"] {
         let mut rig = with_saved_keys(None);
-        if is_temporary {
-            exclusive_with_exchange(&mut rig);
-        } else {
-            declare(&mut rig, "q", &[]);
-            rig.advance(600_001);
+        rig.define("q", &[]);
+        rig.advance(1_000);
+        match cause {
+            "age" => rig.advance(600_000),
+            "restart" => rig = rig.reopen(ManagerConfig::default(), Vec::new()),
+            "window" => {
+                rig.define("q", &[("idempotency-window", "1h")]);
+            }
+            _ => {
+                let handle = rig.handle.clone();
+                rig.ask(handle.queues().delete(name("q"), false)).unwrap();
+                rig.define("q", &[]);
+            }
         }
-        assert_eq!(redrive(&mut rig, false), [SkipReason::KeyUnchecked]);
+        assert_eq!(
+            redrive(&mut rig, false),
+            [SkipReason::KeyUnchecked],
+            "{cause}"
+        );
         assert_eq!(rig.depth("q"), 0);
         assert_eq!(redrive(&mut rig, true), []);
         assert_eq!(rig.bodies("q"), ["1", "2", "3"]);
     }
+}
+
+#[test]
+fn a_redrive_does_not_overtake_a_repeated_put_that_has_failed() {
+    let mut rig = with_saved_keys(Some("g"));
+    rig.define("q", &[("trigger", "none")]);
+    put_keyed(&mut rig, "2", Some("g"));
+    let mut receiver = open(&mut rig);
+    receiver.get(&name("q"), false).unwrap().unwrap();
+    receiver.settle(1, false, Outcome::Reject).unwrap();
+    receiver.flush();
+    rig.ask(std::future::poll_fn(|cx| receiver.poll_flushed(cx)));
+    assert!(redrive(&mut rig, true).contains(&SkipReason::UncertainOrder));
+    assert_eq!(rig.bodies("q"), ["1"]);
 }
