@@ -126,6 +126,10 @@ fn serve(stream: TcpStream, seen: &RequestLog) -> std::io::Result<()> {
             out.write_all(b"content-length: 25\r\nconnection: close\r\n\r\n")?;
             out.write_all(GZIP_HELLO)
         }
+        "/trailer" => {
+            out.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n")?;
+            out.write_all(b"connection: close\r\n\r\n2\r\nhe\r\n0\r\nx-rest: llo\r\n\r\n")
+        }
         "/echo" => out.write_all(whole("200 OK", "", &text).as_bytes()),
         _ => out.write_all(whole("200 OK", "", "hello").as_bytes()),
     }

@@ -379,6 +379,10 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("oncue/timers.go", "go/oncue/timers.go"),
             text!("oncue/transport/await.go", "go/oncue/transport/await.go"),
             text!(
+                "oncue/transport/trailers.go",
+                "go/oncue/transport/trailers.go"
+            ),
+            text!(
                 "oncue/transport/transport.go",
                 "go/oncue/transport/transport.go"
             ),

@@ -254,6 +254,7 @@ fn the_go_kit_does_a_handlers_usual_work() {
     let origin = kit.web.origin();
     kit.puts("http", &format!("{origin}/redirect"), "200 hello");
     kit.puts("http", &format!("{origin}/gzip"), "200 hello");
+    kit.puts("http", &format!("{origin}/trailer"), "200 hello");
     kit.fails("http-timeout", &format!("{origin}/slow"), "Client.Timeout");
     std::thread::scope(|scope| {
         // The server responds only once it has several requests at the same time.

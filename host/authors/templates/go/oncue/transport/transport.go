@@ -190,12 +190,18 @@ func receive(future uint32, request *http.Request) (*http.Response, error) {
 		return nil, cause(awaited.value)
 	}
 	defer dropResponse(awaited.value)
-	body, err := readBody(request.Context(), awaited.value)
+	source := part(responseBody, awaited.value)
+	body, err := readBody(request.Context(), source)
+	if err != nil {
+		dropIncomingBody(source)
+		return nil, err
+	}
+	trailer, err := readTrailer(request.Context(), source)
 	if err != nil {
 		return nil, err
 	}
 	code := int(status(awaited.value))
-	header, length := readHeader(awaited.value), int64(len(body))
+	header, length := readFields(responseFields(awaited.value)), int64(len(body))
 	if request.Method == http.MethodHead {
 		if length, err = strconv.ParseInt(header.Get("Content-Length"), 10, 64); err != nil {
 			length = -1
@@ -210,6 +216,7 @@ func receive(future uint32, request *http.Request) (*http.Response, error) {
 		Header:        header,
 		Body:          io.NopCloser(bytes.NewReader(body)),
 		ContentLength: length,
+		Trailer:       trailer,
 		Request:       request,
 	}
 	if len(body) > 0 && shouldDecompress(response) {
@@ -242,8 +249,8 @@ type failingReader struct{ err error }
 
 func (reader failingReader) Read([]byte) (int, error) { return 0, reader.err }
 
-func readHeader(response uint32) http.Header {
-	fields, header := responseFields(response), http.Header{}
+func readFields(fields uint32) http.Header {
+	header := http.Header{}
 	defer dropFields(fields)
 	abi.Call(func() {
 		var list abi.List
@@ -255,10 +262,8 @@ func readHeader(response uint32) http.Header {
 	return header
 }
 
-func readBody(ctx context.Context, response uint32) (body []byte, err error) {
+func readBody(ctx context.Context, source uint32) (body []byte, err error) {
 	const closed = 1
-	source := part(responseBody, response)
-	defer dropIncomingBody(source)
 	stream := part(inputStream, source)
 	defer dropInputStream(stream)
 	var result abi.Result[abi.List]
