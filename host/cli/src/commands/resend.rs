@@ -10,6 +10,7 @@ use oncue_core::amqp::{Publication, is_compression};
 use oncue_core::channel::envelope;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::names::QueueName;
+use oncue_manager::contract::put::LOST_KEY;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input;
 use oncue_terminal::render::text::to_base64;
@@ -193,11 +194,14 @@ fn warn_of_order(context: &Context, original: Option<&MessageJson>) {
 /// Warns if the copy lacks the key or the expiry time of `original`, or has a new body that keeps
 /// the original's compression label.
 fn warn_of_headers(context: &Context, args: &ResendArgs, original: &MessageJson, is_edited: bool) {
-    let pending = original
-        .dead_letter
-        .as_ref()
-        .and_then(|it| it.pending.as_ref());
-    if pending.is_some_and(|it| it.had_idempotency_key) {
+    let had_key = original.dead_letter.as_ref().is_some_and(|record| {
+        record
+            .pending
+            .as_ref()
+            .is_some_and(|it| it.had_idempotency_key)
+            || record.detail.contains(LOST_KEY)
+    });
+    if had_key {
         context.screen.warn_incomplete(
             "the copy does not have the original's idempotency key, so it is a duplicate if the \
              producer has repeated its put",

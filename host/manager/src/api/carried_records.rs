@@ -7,8 +7,7 @@ use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{PendingPut, PutAnswer};
 
-use crate::contract::put::{COPY_KEY_PREFIX, MAX_DELAY, MAX_TEXT, is_valid_key};
-use crate::queues::key_history::LOST_KEY;
+use crate::contract::put::{COPY_KEY_PREFIX, LOST_KEY, MAX_DELAY, MAX_TEXT, is_valid_key};
 
 /// The prefix added to a queue manager's name when the name cannot be verified.
 ///

@@ -487,7 +487,8 @@ fn check_pending(
 ) -> Result<(), ApiError> {
     let record = &letter.record;
     let had_key = record.pending.as_ref().is_some_and(|it| it.key.is_some());
-    let needs_redrive = had_key || record.due_after(wall).is_some();
+    let needs_redrive =
+        had_key || super::pending_puts::has_lost_key(record) || record.due_after(wall).is_some();
     if !needs_redrive || queue != origin || queue.is_dead_letter() {
         return Ok(());
     }

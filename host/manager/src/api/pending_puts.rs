@@ -12,8 +12,8 @@ use oncue_core::unit_of_work::{Adopted, IdempotencyKey, Put, UsedKey};
 use oncue_store::StoreError;
 
 use super::dead_letters::{DeadLetterFilter, SkipReason, group_of};
+use crate::contract::put::LOST_KEY;
 use crate::queues::ManagerState;
-use crate::queues::key_history::LOST_KEY;
 
 /// Returns the idempotency key of a put that was diverted to the dead-letter queue instead of its
 /// destination. The key is not used for deduplication until the message is redriven.
@@ -64,11 +64,17 @@ fn may_have_forgotten(shared: &ManagerState, queue: &QueueName, message: &Messag
     };
     let (window, put_time) = (route.attributes.idempotency_window, message.header.put_time);
     let complete_since = shared.to_wall(shared.key_history.complete_since(queue));
-    window > 0 && (put_time < complete_since || shared.wall().since(put_time) >= window)
+    // Only a channel's receiver checks the key before it diverts a put. Any other dead letter may
+    // itself repeat an earlier put, whose key expires sooner.
+    let reason = message.dead_letter.as_ref().map(|it| it.reason);
+    let was_checked = reason == Some(DeadLetterReason::Undeliverable)
+        && (message.header.put_by.as_ref()).is_some_and(|it| it.starts_with("channel/"));
+    window > 0
+        && (!was_checked || put_time < complete_since || shared.wall().since(put_time) >= window)
 }
 
-fn has_lost_key(record: &DeadLetter) -> bool {
-    record.task.is_none() && record.detail.starts_with(LOST_KEY)
+pub(super) fn has_lost_key(record: &DeadLetter) -> bool {
+    record.detail.contains(LOST_KEY)
 }
 
 /// Returns why the dead letters behind the duplicate `message` must stay, if they could overtake
@@ -203,6 +209,8 @@ impl PendingChecks {
         };
         let put_time = message.header.put_time;
         let stored = shared.store.key(&queue, &key.key, put_time)?;
+        // A message that was saved from a queue finds its own key there if the queue has survived.
+        let stored = stored.filter(|it| it.id != message.header.id);
         let name = (queue, key.key.clone());
         let earlier = [
             stored.map(|it| it.body_digest),
@@ -227,8 +235,8 @@ pub(super) struct RedrivenKeys {
 
 impl RedrivenKeys {
     /// Adds a dead letter's idempotency key to the redrive's commit, so that `queue` recognizes a
-    /// retry of the original put as a duplicate. Does nothing if a different message already uses
-    /// the key.
+    /// retry of the original put as a duplicate. Does nothing if the queue already has the key for
+    /// this message or for different content.
     ///
     /// `replacement` is the new put, if the dead letter is redriven as a copy instead of being
     /// moved. The key is then set on that put.
@@ -246,22 +254,22 @@ impl RedrivenKeys {
             .as_ref()
             .map_or(&message.header, |it| &it.header);
         let stored = shared.store.key(&queue, &key.key, header.put_time)?;
-        let is_taken =
-            stored.is_some_and(|it| key.conflicts_with(it.body_digest, header.persistent));
+        let is_taken = stored.is_some_and(|it| {
+            it.id == message.header.id || key.conflicts_with(it.body_digest, header.persistent)
+        });
         if is_taken || !self.seen.insert((queue.clone(), key.key.clone())) {
             return Ok(());
         }
         if let Some(put) = replacement {
             put.key = Some(key);
-        } else if message.header.persistent {
-            // An adopted key is durable. If it outlived its message, a retry would be dropped.
+        } else {
             let (adopted, id) = (self.adopted.get_or_insert_default(), message.header.id);
             adopted.keys.push((
                 queue,
                 UsedKey {
                     key,
                     id,
-                    is_durable: true,
+                    is_durable: message.header.persistent,
                 },
             ));
         }

@@ -15,6 +15,10 @@ use super::error::ApiError;
 use super::idempotency::key_for;
 use super::port::{PutOptions, PutRequest};
 
+/// Marks the detail of a dead letter whose idempotency key was removed. The text is stored, and the
+/// checks for duplicates rely on it.
+pub const LOST_KEY: &str = "the message's idempotency key was removed";
+
 /// The maximum length of a correlation id, group, content type or idempotency key, in bytes.
 pub const MAX_TEXT: usize = 256;
 

@@ -10,10 +10,6 @@ use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use parking_lot::Mutex;
 
-/// The start of the detail of a dead letter whose idempotency key was removed. It is stored, and a
-/// redrive relies on it.
-pub(crate) const LOST_KEY: &str = "the message's idempotency key was removed";
-
 /// The number of queues with a time of their own. One more resets the time of all queues.
 const MAX_QUEUES: usize = 1_000;
 

@@ -192,7 +192,7 @@ pub(super) fn keep_rejected(shared: &ManagerState, held: &Held) -> Disposition {
     let detail = format!(
         "the message was rejected or exceeded its delivery limit, but it could not be sent to the \
          dead-letter exchange, because the store had no room or a destination was moving. It was \
-         saved here because queue \"{queue}\" was about to be deleted. {fix}",
+         saved here because queue \"{queue}\" might have been deleted. {fix}",
         fix = crate::queues::declared::queue_gone_fix(&queue)
     );
     Disposition::Move {

@@ -8,8 +8,8 @@ use oncue_core::message::MessageId;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, IdempotencyKey, PendingPut};
 
+use crate::contract::put::LOST_KEY;
 use crate::queues::ManagerState;
-use crate::queues::key_history::LOST_KEY;
 
 /// The maximum number of a queue's idempotency keys that are read.
 const MAX_KEYS: usize = 10_000;

@@ -58,6 +58,6 @@ impl QueueState {
 pub(crate) fn queue_gone_fix(queue: &QueueName) -> &'static str {
     match queue.is_server_named() {
         true => "To recover the message, resend it to another queue",
-        false => "To recover the message, declare the queue again, and then redrive the message",
+        false => "To recover the message, declare the queue again if it is gone, and redrive",
     }
 }

@@ -39,7 +39,10 @@ fn undelivered(puts: &[PutOptions]) -> Bank {
 /// Returns how many dead letters were redriven, and how many stayed.
 fn redrive(bank: &mut Bank) -> (u64, u64) {
     let (handle, dead) = (bank.rig.handle.clone(), name(DEAD));
-    let all = DeadLetterFilter::default();
+    let all = DeadLetterFilter {
+        include_unchecked: true,
+        ..DeadLetterFilter::default()
+    };
     let result = (bank.rig.ask(handle.dead_letters().redrive(&dead, &all))).unwrap();
     (result.done, result.stayed)
 }

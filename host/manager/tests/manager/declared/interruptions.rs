@@ -80,7 +80,7 @@ fn a_full_store_keeps_a_rejected_message_of_an_auto_delete_queue() {
     store.set_full(false);
     declare(&mut rig, "q", &[]);
     put_keyed(&mut rig, "a", None);
-    assert_eq!(redrive(&mut rig, false), [SkipReason::Duplicate]);
+    assert_eq!(redrive(&mut rig, true), [SkipReason::Duplicate]);
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn a_redrive_skips_a_saved_message_whose_put_was_repeated() {
     let mut rig = with_saved_keys(None);
     declare(&mut rig, "q", &[]);
     put_keyed(&mut rig, "2", None);
-    assert_eq!(redrive(&mut rig, false), [SkipReason::Duplicate]);
+    assert_eq!(redrive(&mut rig, true), [SkipReason::Duplicate]);
     put_keyed(&mut rig, "3", None);
     assert_eq!(rig.bodies("q"), ["1", "3", "2"]);
 }
@@ -255,37 +255,29 @@ fn a_redrive_does_not_overtake_the_repeated_put_of_a_group() {
     declare(&mut rig, "q", &[]);
     put_keyed(&mut rig, "2", Some("g"));
     let reasons = [SkipReason::AwaitsResentCopy, SkipReason::Duplicate];
-    assert_eq!(redrive(&mut rig, false), reasons);
+    assert_eq!(redrive(&mut rig, true), reasons);
     assert_eq!(rig.bodies("q"), ["1", "2"]);
 }
 
 #[test]
-fn a_redrive_needs_consent_if_the_queue_may_have_forgotten_a_key() {
-    for cause in ["age", "restart", "window", "deletion"] {
-        let mut rig = with_saved_keys(None);
-        rig.define("q", &[]);
-        rig.advance(1_000);
-        match cause {
-            "age" => rig.advance(600_000),
-            "restart" => rig = rig.reopen(ManagerConfig::default(), Vec::new()),
-            "window" => {
-                rig.define("q", &[("idempotency-window", "1h")]);
-            }
-            _ => {
-                let handle = rig.handle.clone();
-                rig.ask(handle.queues().delete(name("q"), false)).unwrap();
-                rig.define("q", &[]);
-            }
-        }
-        assert_eq!(
-            redrive(&mut rig, false),
-            [SkipReason::KeyUnchecked],
-            "{cause}"
-        );
-        assert_eq!(rig.depth("q"), 0);
-        assert_eq!(redrive(&mut rig, true), []);
-        assert_eq!(rig.bodies("q"), ["1", "2", "3"]);
-    }
+fn a_saved_rejection_is_no_duplicate_of_itself() {
+    let (mut rig, store) = Rig::faulty();
+    declare(&mut rig, "dead", &[]);
+    let declaration = Declaration::new(true, false, true, [TO_DEFAULT, dead_letters_to("dead")]);
+    let queue = new_queue("q", declaration.unwrap(), &Connection::default());
+    create(&mut rig, queue).unwrap();
+    put_keyed(&mut rig, "a", None);
+    let mut receiver = open(&mut rig);
+    receiver.get(&name("q"), false).unwrap().unwrap();
+    store.set_full(true);
+    receiver.settle(1, false, Outcome::Reject).unwrap();
+    receiver.flush();
+    receiver.close(Ending::Lost);
+    rig.ask(std::future::poll_fn(|cx| receiver.poll_flushed(cx)));
+    store.set_full(false);
+    assert_eq!(redrive(&mut rig, false), [SkipReason::KeyUnchecked]);
+    assert_eq!(redrive(&mut rig, true), []);
+    assert_eq!(rig.bodies("q"), ["a"]);
 }
 
 #[test]
