@@ -72,7 +72,13 @@ async fn send(
 ) -> Result<WholeResponse> {
     let (response, _driver) = client.send(request, times).await?;
     let (head, body) = response.into_parts();
-    let body = body.collect().await?.to_bytes();
+    let body = body.collect().await?;
+    // A handler could take a response without its trailers for a success.
+    if body.trailers().is_some_and(|it| !it.is_empty()) {
+        let text = "a response with trailers cannot be recorded; add it to responses.json by hand";
+        return Err(Error::InternalError(Some(text.to_owned())));
+    }
+    let body = body.to_bytes();
     let headers = head.headers.iter();
     let headers = headers.map(|(name, value)| {
         let value = Bytes::copy_from_slice(value.as_bytes());
