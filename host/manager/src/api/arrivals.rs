@@ -370,8 +370,7 @@ impl<'a> Arrivals<'a> {
             ),
             (None, None) => return Ok(()),
         };
-        // A channel may make a message persistent, so only the content is compared.
-        if key.conflicts_with(digest, false) {
+        if key.conflicts_with(digest, put.header.persistent) {
             // The text becomes a dead letter's detail, whose readers must not learn the key.
             let refusal = RefusedUnit::of_key(&put.queue, "(hidden)", digest);
             return Err(ApiError::from(CommitError::from(refusal)).into());

@@ -40,8 +40,8 @@ impl ChannelSender<'_> {
             shared.require_amqp()?;
         }
         let salvaged = salvage(&mut options);
-        // The persistence may be a queue's default, so it must not mark the idempotency key.
-        options.persistent = None;
+        // This marks the key of a non-persistent message, so that it cannot hide a persistent put.
+        options.persistent = Some(carried.persistent);
         let request = PutRequest {
             queue: shared.localized(&carried.to),
             body: carried.body.clone(),

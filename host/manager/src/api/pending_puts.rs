@@ -48,21 +48,30 @@ fn renewed_key(
         .attributes
         .load()
         .idempotency_window;
+    if !message.header.persistent {
+        key.mark_non_persistent();
+    }
     key.until = shared.now().after(window);
     (window > 0).then_some((queue, key))
 }
 
-/// Returns whether `queue` may have accepted a retry of the put of `message` and forgotten its key
-/// since. `message` has wall-clock times.
-fn may_have_forgotten(shared: &ManagerState, queue: &QueueName, message: &Message) -> bool {
-    if pending_key(message).is_none() {
+/// Returns whether `queue` may have accepted a retry of the put of `message`, although no key
+/// proves it. `message` has wall-clock times.
+fn may_be_duplicate(shared: &ManagerState, queue: &QueueName, message: &Message) -> bool {
+    let Some(key) = pending_key(message) else {
         return message.dead_letter.as_deref().is_some_and(has_lost_key);
-    }
+    };
     // This host cannot tell what a remote queue remembers.
     let Some(route) = shared.route(queue).ok().filter(|it| it.remote().is_none()) else {
         return true;
     };
     let (window, put_time) = (route.attributes.idempotency_window, message.header.put_time);
+    // A non-persistent retry may have been handled, but it is no substitute for this message.
+    if let Ok(Some(retry)) = shared.store.key(queue, &key.key, put_time)
+        && !key.conflicts_with(retry.body_digest, false)
+    {
+        return true;
+    }
     let complete_since = shared.to_wall(shared.key_history.complete_since(queue));
     // Only a channel's receiver checks the key before it diverts a put. Any other dead letter may
     // itself repeat an earlier put, whose key expires sooner.
@@ -165,7 +174,7 @@ impl PendingChecks {
                 (Err(_), _) => SkipReason::KeyUnreadable,
                 (Ok(true), _) => SkipReason::Duplicate,
                 (Ok(false), Some(reason)) => reason,
-                (Ok(false), None) if needs_proof && may_have_forgotten(shared, &queue, message) => {
+                (Ok(false), None) if needs_proof && may_be_duplicate(shared, &queue, message) => {
                     SkipReason::KeyUnchecked
                 }
                 (Ok(false), None) => {

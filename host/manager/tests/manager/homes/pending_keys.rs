@@ -120,3 +120,21 @@ fn a_prompt_redrive_stores_the_key_of_a_non_persistent_message() {
     net.at[B].put_with("r", "m", options);
     assert_eq!(net.at[B].depth("r"), 1);
 }
+
+#[test]
+fn a_non_persistent_put_over_a_channel_does_not_hide_a_persistent_one() {
+    let mut net = Net::new();
+    net.define("r", &[("home", "b")]);
+    for is_persistent in [false, true] {
+        let options = PutOptions {
+            persistent: Some(is_persistent),
+            ..keyed("k")
+        };
+        let sender = if is_persistent { super::C } else { A };
+        net.at[sender].put_with("r", "m", options);
+        net.finish();
+    }
+    assert_eq!((net.at[B].depth("r"), net.at[B].depth(DEAD)), (1, 1));
+    let skips = redrive(&mut net, false).skips_by_reason();
+    assert_eq!(skips, [(SkipReason::KeyUnchecked, 1)].into());
+}
