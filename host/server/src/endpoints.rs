@@ -79,7 +79,7 @@ pub(crate) enum RouteKind {
 }
 
 /// The endpoints by path template and method.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Declared(BTreeMap<String, Vec<(Method, Endpoint)>>);
 
 impl Declared {

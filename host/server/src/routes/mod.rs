@@ -1,12 +1,14 @@
 //! The routes, one file for each resource.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use axum::Router;
 use oncue_service::Backend;
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 
 use crate::app::App;
+use crate::endpoints::Declared;
 use crate::guard::Api;
 use crate::options::ServerOptions;
 use crate::routing::{Routes, Site};
@@ -114,14 +116,21 @@ pub(crate) fn api_of(app: App) -> Api {
 /// Builds the router for all API and console routes. The caller supplies the application state
 /// later.
 pub(crate) fn site(options: &ServerOptions) -> Site<App> {
-    let pages = options.pages.as_ref().map(|pages| pages.routes());
-    let routes = all().merge(pages.unwrap_or_default());
-    let endpoints = Arc::new(routes.declared.into());
-    let (router, document) = routes.api.split_for_parts();
-    let document = host::document_route(&crate::openapi::finish(document, &endpoints));
+    // The API's routes are slow to build, and do not depend on the options.
+    static API: LazyLock<(Router<App>, Declared)> = LazyLock::new(|| {
+        let routes = all();
+        let (router, document) = routes.api.split_for_parts();
+        let document = crate::openapi::finish(document, &routes.declared.clone().into());
+        let router = router.merge(host::document_route(&document));
+        (router.merge(routes.pages), routes.declared)
+    });
+    let (router, mut declared) = API.clone();
+    let console = options.pages.as_ref().map(|pages| pages.routes());
+    let console = console.unwrap_or_default();
+    declared.merge(console.declared);
     Site {
-        router: router.merge(document).merge(routes.pages),
-        endpoints,
+        router: router.merge(console.pages),
+        endpoints: Arc::new(declared.into()),
     }
 }
 

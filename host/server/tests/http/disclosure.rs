@@ -215,8 +215,8 @@ async fn no_response_to_a_narrow_token_contains_a_planted_marker() {
         }
     }
     let Document(document) = Document::new();
-    let mut schemas = read_everything(&host, shop, &document).await;
+    let mut schemas = read_everything(&host, shop, document).await;
     schemas.extend(OF_CHANGES.map(str::to_owned));
-    let fields = unreviewed_fields(&document, schemas);
+    let fields = unreviewed_fields(document, schemas);
     assert!(fields.is_empty(), "redact or review {fields:?}");
 }

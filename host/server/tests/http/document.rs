@@ -164,7 +164,7 @@ pub(crate) fn operations(document: &Value) -> Vec<(String, &Value)> {
 fn every_route_is_in_the_document_and_no_other() {
     let Document(document) = Document::new();
     assert_eq!(document["openapi"], "3.1.0");
-    let mut documented: Vec<String> = operations(&document)
+    let mut documented: Vec<String> = operations(document)
         .into_iter()
         .map(|(route, _)| route)
         .collect();
@@ -177,7 +177,7 @@ fn every_route_is_in_the_document_and_no_other() {
 #[test]
 fn every_operation_is_described_and_names_its_problems() {
     let Document(document) = Document::new();
-    for (route, operation) in operations(&document) {
+    for (route, operation) in operations(document) {
         assert!(operation["summary"].is_string(), "{route} has no summary");
         assert!(operation["operationId"].is_string(), "{route} has no id");
         let responses = operation["responses"].as_object().expect("responses");
@@ -228,7 +228,7 @@ async fn the_document_is_served() {
     let server = Server::start().await;
     let served = server.get("/openapi.json").await.is(200);
     assert_eq!(served.header("content-type"), "application/json");
-    assert_eq!(served.json(), Document::new().0);
+    assert_eq!(served.json(), *Document::new().0);
 }
 
 /// Routes answer something of their own, not the fallback: each one is really there.
@@ -270,7 +270,7 @@ fn bytes_are_declared_as_binary_and_a_get_asks_for_json_by_default() {
         "binary"
     );
     let mut raw_messages = 0;
-    for (route, operation) in operations(&document) {
+    for (route, operation) in operations(document) {
         let content = operation["responses"]["200"]["content"].as_object();
         for (media_type, media) in content.into_iter().flatten() {
             let is_bytes = media["schema"]["items"]["type"] == "integer";

@@ -66,7 +66,7 @@ async fn server() -> Server {
 async fn every_body_has_an_example_that_is_taken() {
     let Document(document) = Document::new();
     let mut bodies = 0;
-    for (route, operation) in operations(&document) {
+    for (route, operation) in operations(document) {
         let (method, template) = route.split_once(' ').expect("a method and a path");
         let Some(content) = operation["requestBody"]["content"].as_object() else {
             continue;
@@ -98,7 +98,7 @@ async fn every_body_has_an_example_that_is_taken() {
 #[tokio::test]
 async fn every_parameter_has_an_example_that_is_taken() {
     let Document(document) = Document::new();
-    for (route, operation) in operations(&document) {
+    for (route, operation) in operations(document) {
         let (method, template) = route.split_once(' ').expect("a method and a path");
         for place in ["query", "header"] {
             for parameter in parameters(operation, place) {

@@ -1,6 +1,8 @@
 //! Holds answers to the OpenAPI document: status, content type, and the shape of JSON. The
 //! CLI's types must read that JSON too.
 
+use std::sync::LazyLock;
+
 use axum::http::Method;
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -12,11 +14,13 @@ use crate::harness::Answered;
 const MAX_DEPTH: usize = 32;
 
 /// The OpenAPI document.
-pub(crate) struct Document(pub(crate) Value);
+pub(crate) struct Document(pub(crate) &'static Value);
 
 impl Document {
     pub(crate) fn new() -> Self {
-        Self(serde_json::to_value(oncue_server::openapi()).expect("serialises"))
+        static DOCUMENT: LazyLock<Value> =
+            LazyLock::new(|| serde_json::to_value(oncue_server::openapi()).expect("serialises"));
+        Self(&DOCUMENT)
     }
 
     /// The template that a path fits, literal segments before parameters.
