@@ -15,7 +15,7 @@ const RUNS: u64 = 50;
 /// What the host may grow by, in bytes, from a fifth of the runs on (at first, caches fill).
 const MAX_GROWTH: u64 = 32 << 20;
 
-/// Samples that move hundreds of MiB at each run are run so many times less often.
+/// Samples that move at least 64 MiB at each run are run so many times less often.
 const HEAVY: u64 = 20;
 
 fn runs() -> u64 {

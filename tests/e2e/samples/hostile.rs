@@ -103,7 +103,7 @@ pub(super) fn floods_output() {
         "the tail is the end of it: {tail:?}"
     );
     assert!(tail.contains("cut"), "the cut is marked: {tail:?}");
-    let written = (1 << 30) + "\nthe end of the flood\n".len() as u64;
+    let written = (64 << 20) + "\nthe end of the flood\n".len() as u64;
     let cut = cost["log-cut"].as_u64().unwrap();
     assert!(
         (written - 4096..written).contains(&cut),

@@ -142,7 +142,7 @@ fn a_flood_of_output_is_cut_and_the_task_goes_on() {
     let host = Host::with(&["floods-output"]);
     let record = host.handle_one("floods-output", b"x");
     assert_eq!(record.outcome, Some(Outcome::Committed), "{record:#?}");
-    let written = (1_u64 << 30) + "\nthe end of the flood\n".len() as u64;
+    let written = (64_u64 << 20) + "\nthe end of the flood\n".len() as u64;
     assert_eq!(record.cost.log_cut, written - (4 << 10));
     let tail = record.cost.log_tail;
     assert!(

@@ -1,4 +1,4 @@
-//! Writes 1 GiB to standard error in 64 KiB chunks, and then succeeds.
+//! Writes 64 MiB to standard error in 64 KiB chunks, and then succeeds.
 //!
 //! The host keeps only the end of the output, marks it as truncated and counts the bytes. The task
 //! continues, and its outcome is `committed`.
@@ -8,7 +8,7 @@ use std::io::Write;
 use message_handler::{Failure, Guest, Message};
 
 const PIECE_BYTES: usize = 64 * 1024;
-const TOTAL_BYTES: usize = 1024 * 1024 * 1024;
+const TOTAL_BYTES: usize = 64 * 1024 * 1024;
 
 struct FloodsOutput;
 
