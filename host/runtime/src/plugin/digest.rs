@@ -6,8 +6,9 @@ use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
 use std::sync::Arc;
 
+// On processors without SHA instructions, ring is faster than sha2, and components are large.
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use sha2::{Digest as _, Sha256};
 
 /// The number of hexadecimal digits in a digest.
 const LENGTH: usize = 64;
@@ -24,13 +25,15 @@ impl Digest {
     /// Computes the digest of `bytes`.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
-        Self::finish(Sha256::new_with_prefix(bytes))
+        let mut hash = Context::new(&SHA256);
+        hash.update(bytes);
+        Self::finish(hash)
     }
 
     /// Computes the digest of a file without loading all of it into memory.
     pub(super) fn of_file(path: &Path) -> io::Result<Self> {
         let mut file = BufReader::with_capacity(PIECE, File::open(path)?);
-        let mut hash = Sha256::new();
+        let mut hash = Context::new(&SHA256);
         while !file.fill_buf()?.is_empty() {
             hash.update(file.buffer());
             file.consume(file.buffer().len());
@@ -38,9 +41,9 @@ impl Digest {
         Ok(Self::finish(hash))
     }
 
-    fn finish(hash: Sha256) -> Self {
+    fn finish(hash: Context) -> Self {
         let mut text = String::with_capacity(LENGTH);
-        for byte in hash.finalize() {
+        for byte in hash.finish().as_ref() {
             for digit in [byte >> 4, byte & 15] {
                 text.push(char::from_digit(u32::from(digit), 16).expect("four bits are a digit"));
             }
