@@ -75,6 +75,28 @@ impl Kit {
         report.unwrap_or_else(|_| panic!("{output:?}"))["cases"][0]["trials"][0]["wrong"].take()
     }
 
+    fn records_and_replays_trailers(&self) {
+        let (folder, web) = (tempfile::tempdir().unwrap(), Web::start());
+        let (origin, file) = (web.origin(), |name| folder.path().join(name));
+        let message = json!({"text": format!("{origin}/trailer"), "properties": {"case": "http"}});
+        fs::write(
+            file("input.json"),
+            json!({"messages": [message]}).to_string(),
+        )
+        .unwrap();
+        let grants = format!("[process.grants]\nput = ['kit.out']\nhttp = ['{origin}']");
+        fs::write(file("kit.toml"), grants + "\n[queue.kit]").unwrap();
+        for mode in ["--record", "--bless"] {
+            let mut test = self.project.test(folder.path());
+            test.args([mode, "--faults", "none", "--manifest"]);
+            let output = test.arg(file("kit.toml")).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            let expected = fs::read_to_string(file("expected.json")).unwrap();
+            assert!(expected.contains("200 hello"), "{mode}: {expected}");
+        }
+        assert_eq!(web.requests().len(), 1);
+    }
+
     /// Runs a job of three steps on the handler's own queue under every fault.
     fn passes_faults_in_several_units(&self) {
         let folder = tempfile::tempdir().expect("a temporary directory");
@@ -255,6 +277,7 @@ fn the_go_kit_does_a_handlers_usual_work() {
     kit.puts("http", &format!("{origin}/redirect"), "200 hello");
     kit.puts("http", &format!("{origin}/gzip"), "200 hello");
     kit.puts("http", &format!("{origin}/trailer"), "200 hello");
+    kit.records_and_replays_trailers();
     kit.fails("http-timeout", &format!("{origin}/slow"), "Client.Timeout");
     std::thread::scope(|scope| {
         // The server responds only once it has several requests at the same time.

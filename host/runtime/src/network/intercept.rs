@@ -20,6 +20,7 @@ pub struct WholeResponse {
     pub status: u16,
     pub headers: Vec<(String, Bytes)>,
     pub body: Bytes,
+    pub trailers: Vec<(String, Bytes)>,
 }
 
 /// The result of a request.

@@ -40,6 +40,8 @@ pub(super) struct HttpExchange {
     headers: Map<String, Value>,
     #[serde(flatten)]
     body: InputBody,
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    trailers: Map<String, Value>,
     /// The `wasi:http` error that occurs instead of a response, such as `connection-refused`.
     /// It may also be [`ABANDONED`].
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -47,9 +49,10 @@ pub(super) struct HttpExchange {
 }
 
 impl HttpExchange {
-    /// Returns whether a value in the response's headers or body is redacted.
+    /// Returns whether a value in the response is redacted.
     pub(super) fn has_redacted_value(&self) -> bool {
-        serde_json::to_string(&(&self.headers, &self.body)).is_ok_and(|it| it.contains(REDACTED))
+        serde_json::to_string(&(&self.headers, &self.body, &self.trailers))
+            .is_ok_and(|it| it.contains(REDACTED))
     }
 }
 
@@ -126,11 +129,10 @@ impl HttpExchange {
             if is_derived || NOT_RECORDED.contains(&name.as_str()) {
                 continue;
             }
-            let value = match is_credential(name) {
-                true => REDACTED.to_owned(),
-                false => masks.url(&String::from_utf8_lossy(value)),
-            };
-            add_property(&mut self.headers, name, value);
+            add_property(&mut self.headers, name, masked_field(name, value, masks));
+        }
+        for (name, value) in &response.trailers {
+            add_property(&mut self.trailers, name, masked_field(name, value, masks));
         }
         // A server may compress a body although the request did not ask for that.
         let headers = response
@@ -156,6 +158,14 @@ impl HttpExchange {
     }
 }
 
+/// Returns the value to record for a header or a trailer.
+fn masked_field(name: &str, value: &[u8], masks: &Masks) -> String {
+    match is_credential(name) {
+        true => REDACTED.to_owned(),
+        false => masks.url(&String::from_utf8_lossy(value)),
+    }
+}
+
 impl Outside {
     fn outcome(&self, exchange: &HttpExchange) -> Result<HttpOutcome, String> {
         match exchange.error.as_deref() {
@@ -165,14 +175,22 @@ impl Outside {
         }
         let body = exchange.body.bytes(&self.folder)?;
         let mut headers = property_pairs(&exchange.headers)?;
-        if !exchange.headers.contains_key(CONTENT_LENGTH) {
+        // A response with trailers is chunked, so it has no length.
+        if !exchange.headers.contains_key(CONTENT_LENGTH) && exchange.trailers.is_empty() {
             headers.push((CONTENT_LENGTH.to_owned(), body.len().to_string()));
         }
-        let headers = headers.into_iter();
+        let to_bytes = |pairs: Vec<(String, String)>| {
+            Vec::from_iter(
+                pairs
+                    .into_iter()
+                    .map(|(name, value)| (name, Bytes::from(value))),
+            )
+        };
         Ok(HttpOutcome::Response(WholeResponse {
             status: exchange.status.unwrap_or(200),
-            headers: headers.map(|(a, b)| (a, Bytes::from(b))).collect(),
+            headers: to_bytes(headers),
             body,
+            trailers: to_bytes(property_pairs(&exchange.trailers)?),
         }))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::ACCEPT_ENCODING;
-use http::{Request, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, Full};
 use tokio::time::sleep;
 use wasmtime_wasi_http::{Error, RequestOptions, Result, WasiBody};
@@ -56,12 +56,7 @@ pub(super) async fn exchange(
             return Err(Error::ConnectionReadTimeout);
         }
     };
-    let mut response = Response::builder().status(whole.status);
-    for (name, value) in &whole.headers {
-        response = response.header(name.as_str(), &value[..]);
-    }
-    let response = response.body(full(whole.body));
-    let response = response.map_err(|_invalid| Error::HttpProtocolError)?;
+    let response = response_of(whole).map_err(|_invalid| Error::HttpProtocolError)?;
     Ok((response, Box::new(ready(Ok(()))) as Driver))
 }
 
@@ -73,22 +68,37 @@ async fn send(
     let (response, _driver) = client.send(request, times).await?;
     let (head, body) = response.into_parts();
     let body = body.collect().await?;
-    // A handler could take a response without its trailers for a success.
-    if body.trailers().is_some_and(|it| !it.is_empty()) {
-        let text = "a response with trailers cannot be recorded; add it to responses.json by hand";
-        return Err(Error::InternalError(Some(text.to_owned())));
-    }
-    let body = body.to_bytes();
-    let headers = head.headers.iter();
-    let headers = headers.map(|(name, value)| {
-        let value = Bytes::copy_from_slice(value.as_bytes());
-        (name.to_string(), value)
-    });
     Ok(WholeResponse {
         status: head.status.as_u16(),
-        headers: headers.collect(),
-        body,
+        headers: pairs(&head.headers),
+        trailers: body.trailers().map(pairs).unwrap_or_default(),
+        body: body.to_bytes(),
     })
+}
+
+fn response_of(whole: WholeResponse) -> http::Result<Response<WasiBody>> {
+    let mut body = full(whole.body);
+    if !whole.trailers.is_empty() {
+        let trailers = ready(Some(Ok(header_map(&whole.trailers)?)));
+        body = body.with_trailers(trailers).boxed_unsync();
+    }
+    let mut response = Response::builder().status(whole.status).body(body)?;
+    *response.headers_mut() = header_map(&whole.headers)?;
+    Ok(response)
+}
+
+fn pairs(fields: &HeaderMap) -> Vec<(String, Bytes)> {
+    (fields.iter())
+        .map(|(name, value)| (name.to_string(), Bytes::copy_from_slice(value.as_bytes())))
+        .collect()
+}
+
+fn header_map(pairs: &[(String, Bytes)]) -> http::Result<HeaderMap> {
+    let mut fields = HeaderMap::new();
+    for (name, value) in pairs {
+        fields.try_append(HeaderName::try_from(name)?, HeaderValue::from_bytes(value)?)?;
+    }
+    Ok(fields)
 }
 
 fn full(bytes: Bytes) -> WasiBody {
