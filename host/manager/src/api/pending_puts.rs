@@ -110,6 +110,18 @@ fn hold_behind_retry(
     })
 }
 
+/// Returns whether `message` is a duplicate that keeps the later dead letters of its group behind
+/// the put that repeated it.
+pub(super) fn holds_group_for_retry(
+    shared: &ManagerState,
+    message: &Message,
+    record: &DeadLetter,
+) -> Result<bool, StoreError> {
+    let queue = shared.localized(&record.queue);
+    Ok(PendingChecks::default().check_key(shared, &queue, message)?
+        && hold_behind_retry(shared, &queue, message).is_some())
+}
+
 /// Returns the record that a dead letter keeps after a redrive, ready to be stored. `browsed` is
 /// its current record, with wall-clock times.
 pub(super) fn kept_record(shared: &ManagerState, browsed: &DeadLetter) -> Option<Box<DeadLetter>> {

@@ -1,13 +1,17 @@
 //! Removes dead letters permanently.
 
+use std::collections::BTreeMap;
+
 use oncue_core::code::Code;
 use oncue_core::message::DeadLetterReason;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Disposition;
 
-use super::selection::Selection;
+use super::selection::{Selection, group_of};
 use super::{DeadLetterFilter, DeadLettersDone, Listing};
+use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
+use crate::api::pending_puts::holds_group_for_retry;
 use crate::contract::error::ApiError;
 
 impl DeadLetters<'_> {
@@ -17,7 +21,8 @@ impl DeadLetters<'_> {
     /// - `unknown-queue`.
     /// - `invalid-parameter` if the matching dead letters have changed since the caller listed them
     ///   (see [`DeadLetterFilter::listing`]).
-    /// - `message-in-use` if a dead letter predates a restore or repair that is not yet accepted.
+    /// - `message-in-use` if a dead letter predates a restore or repair that is not yet accepted,
+    ///   or keeps the rest of its group in order.
     /// - A failed write.
     pub async fn discard(
         self,
@@ -39,10 +44,57 @@ impl DeadLetters<'_> {
             return Err(ApiError::new(Code::InvalidParameter, text));
         }
         self.check_none_restored(queue, &selected).await?;
+        self.check_order_is_kept(queue, &selected).await?;
         self.settle_dead_letters(queue, &marked_too, selected, |_, _| {
             Some(Disposition::Remove)
         })
         .await
+    }
+
+    /// Fails if a selected dead letter is the only record that a repeated put belongs before the
+    /// dead letters that remain of its group.
+    async fn check_order_is_kept(
+        self,
+        queue: &QueueName,
+        selected: &Selection,
+    ) -> Result<(), ApiError> {
+        let groups = selected.oldest.values().filter_map(|it| it.2.clone());
+        let mut newest_kept = BTreeMap::from_iter(groups.map(|group| (group, None)));
+        if newest_kept.is_empty() {
+            return Ok(());
+        }
+        let (mut duplicates, mut cursor) = (Vec::new(), None);
+        for _ in 0..MAX_BULK_PAGES {
+            let page = self.handle.bulk_page(queue, cursor)?;
+            for message in page.messages.iter().map(|it| &it.message) {
+                if let Some(record) = message.dead_letter.as_deref()
+                    && let Some(group) = group_of(message, record)
+                    && let Some(newest) = newest_kept.get_mut(&group)
+                {
+                    let id = message.header.id;
+                    if !selected.oldest.contains_key(&id.sequence) {
+                        *newest = Some(id.sequence).max(*newest);
+                    } else if holds_group_for_retry(self.shared, message, record)? {
+                        duplicates.push((id, group));
+                    }
+                }
+            }
+            cursor = page.next;
+            if cursor.is_none() {
+                break;
+            }
+            self.handle.give_way().await?;
+        }
+        duplicates.retain(|(id, group)| newest_kept[group] > Some(id.sequence));
+        let Some((id, _)) = duplicates.first() else {
+            return Ok(());
+        };
+        let text = format!(
+            "nothing was discarded: dead letter {id} keeps the later dead letters of its group in \
+             order. Redrive or discard those first. If their order does not matter, delete it \
+             with \"oncue message remove\""
+        );
+        Err(ApiError::new(Code::MessageInUse, text))
     }
 
     /// Fails if a selected dead letter may have been redriven and committed before a restore.

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oncue_core::backout::blocks_group;
+use oncue_core::message::DeadLetterReason::NotPermitted;
 use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
 use oncue_store::Browsed;
@@ -29,7 +31,12 @@ fn blocked_groups(
     let Some(record) = record.filter(|it| !filter.skips(it)) else {
         return Vec::new();
     };
-    let is_due = !is_selected && filter.wants(browsed) && filter.frees(record);
+    // A channel diverts the rest of a group with another error text, which a filter could select.
+    // A sender without the right to the queue must not be able to hold up the group.
+    let is_permitted =
+        record.reason != NotPermitted || filter.reason.as_deref() == Some(NotPermitted.words().0);
+    let is_blocker = filter.ids.is_empty() && blocks_group(record) && is_permitted;
+    let is_due = !is_selected && (is_blocker || filter.wants(browsed)) && filter.frees(record);
     // A message that failed again returns only to its backout queue, so it blocks its first group
     // even if it is selected. Filters describe the latest failure, so they cannot rule it out.
     let is_named = filter.ids.is_empty() || filter.ids.contains(&message.header.id);

@@ -57,9 +57,8 @@ const UNCERTAIN_ORDER: &str = "\
 const DUPLICATE: &str = "\
     a message with the same idempotency key and the same content was already put or \
     redriven to the original queue. If the dead letter is a retry of that put, discard it. \
-    If it has a group, first wait until that put has been handled, or the group's later dead \
-    letters can overtake it. If the producer reused the key for a new message, use \
-    \"oncue message resend\" with --remove";
+    If it has a group, first wait until that put has been handled. If the producer reused the key \
+    for a new message, use \"oncue message resend\" with --remove";
 const KEY_UNCHECKED: &str = "\
     this message, or an earlier one of its group, may be a duplicate. The host cannot tell \
     whether its idempotency key was used again, for example because the key would have \

@@ -10,6 +10,7 @@ mod doubtful_keys;
 mod moves;
 mod outages;
 mod pending_keys;
+mod redrive_order;
 mod redrives;
 mod requests;
 mod retries;
