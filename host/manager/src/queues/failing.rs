@@ -2,6 +2,7 @@
 
 mod doubtful_requests;
 mod last_errors;
+pub(super) mod recent_queues;
 mod repeated_deferrals;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -225,7 +225,7 @@ pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLos
     cx.shared.declared.losses.restore(saved.queues.clone());
     cx.shared.alternate_losses.restore(saved.exchanges.clone());
     (cx.shared.failing.redriven).restore(saved.redriven.clone(), now);
-    (cx.shared.failing.doubtful_requests).restore(saved.requests.clone());
+    (cx.shared.failing.doubtful_requests.queues).restore(saved.requests.clone());
     cx.losses = RecentLosses {
         expiries: saved.expiries.clone(),
         missed: saved.missed.clone(),
@@ -252,7 +252,7 @@ pub(super) fn save(cx: &mut Context, now: Timestamp) -> SavedLosses {
         databases: losses.databases.clone(),
         late_puts: losses.late_puts.clone(),
         redriven: cx.shared.failing.redriven.snapshot(now),
-        requests: cx.shared.failing.doubtful_requests.snapshot(),
+        requests: cx.shared.failing.doubtful_requests.queues.snapshot(),
     };
     losses.saved.clone()
 }
@@ -266,7 +266,7 @@ pub(super) fn has_unsaved(cx: &Context) -> bool {
     let queues = cx.shared.declared.losses.snapshot();
     let exchanges = cx.shared.alternate_losses.snapshot();
     let expiries = expiries_with_alarm(cx);
-    let requests = cx.shared.failing.doubtful_requests.snapshot();
+    let requests = cx.shared.failing.doubtful_requests.queues.snapshot();
     is_ahead(&queues, &saved.queues, |it| it.2)
         || is_ahead(&requests, &saved.requests, |it| *it)
         || cx.shared.failing.redriven.snapshot(cx.shared.now()) != saved.redriven

@@ -1,26 +1,21 @@
 //! Tracks the queues whose retried handlers have made a request that the host could neither match
 //! with certainty nor refuse, for the alarm `request-in-doubt`.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
-use oncue_core::time::{Millis, Timestamp};
+use oncue_core::time::Timestamp;
 use oncue_store::StoreError;
 use oncue_store::doubt_rows::REQUEST_MARKS;
-use parking_lot::Mutex;
 
-use super::MAX_QUEUES;
+use super::recent_queues::{ALARM_TIME, RecentQueues};
 use crate::queues::{ManagerState, lost_marks};
-
-/// How long the alarm stays raised after a queue's last doubtful request, in milliseconds.
-const ALARM_TIME: Millis = 3_600_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct DoubtfulRequests {
     /// The time of the last doubtful request, by the queue that its handler serves.
-    queues: Mutex<BTreeMap<QueueName, Timestamp>>,
+    pub(crate) queues: RecentQueues,
     is_used: AtomicBool,
 }
 
@@ -32,10 +27,10 @@ impl ManagerState {
             doubtful.note_use();
         }
         // A report after a loss is made only once, and a crash can precede the next checkpoint.
-        let (saved, now) = (doubtful.snapshot(), self.now());
+        let (saved, now) = (doubtful.queues.snapshot(), self.now());
         for (queue, time) in lost_marks::reports(&*self.store)? {
             if now.since(time) < ALARM_TIME && !saved.contains_key(&queue) {
-                doubtful.note(&queue, time);
+                doubtful.queues.note(&queue, time);
             }
         }
         Ok(())
@@ -50,7 +45,7 @@ impl ManagerState {
         if doubtful.is_used() && !has_no_mark() {
             tracing::warn!(%queue, "message {id} expired, was discarded or was forwarded to a new \
                 home after its handler had sent a request. A copy can send that request again");
-            doubtful.note(queue, self.now());
+            doubtful.queues.note(queue, self.now());
         }
     }
 }
@@ -67,38 +62,15 @@ impl DoubtfulRequests {
         self.is_used.load(Ordering::Acquire)
     }
 
-    pub(crate) fn note(&self, queue: &QueueName, now: Timestamp) {
-        let mut queues = self.queues.lock();
-        if queues.len() < MAX_QUEUES || queues.contains_key(queue) {
-            queues.insert(queue.clone(), now);
-        }
-    }
-
-    pub(crate) fn snapshot(&self) -> BTreeMap<QueueName, Timestamp> {
-        self.queues.lock().clone()
-    }
-
-    pub(crate) fn restore(&self, saved: BTreeMap<QueueName, Timestamp>) {
-        *self.queues.lock() = saved;
-    }
-
-    /// Returns the alarm's text for each tracked queue. `None` means that the alarm has timed out,
-    /// and the queue is then no longer tracked.
+    /// Returns the alarm's text for each tracked queue, or `None` if its alarm has timed out.
     pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {
-        let mut alarms = Vec::new();
-        self.queues.lock().retain(|queue, time| {
-            let is_recent = now.since(*time) < ALARM_TIME;
-            let detail = is_recent.then(|| {
-                format!(
-                    "the handler of queue \"{queue}\" was retried or deferred, or ran after a \
-                     restore or a repair. It may have sent a request twice, received \
-                     an outdated reply or the reply to a request with other content, or left a \
-                     request that had taken effect without a commit"
-                )
-            });
-            alarms.push((queue.clone(), detail));
-            is_recent
-        });
-        alarms
+        self.queues.alarms(now, |queue| {
+            format!(
+                "the handler of queue \"{queue}\" was retried or deferred, or ran after a \
+                 restore or a repair. It may have sent a request twice, received \
+                 an outdated reply or the reply to a request with other content, or left a \
+                 request that had taken effect without a commit"
+            )
+        })
     }
 }

@@ -116,7 +116,7 @@ impl LiveSession {
                  identify those messages, so reconcile all requests since then"
             );
             let doubtful = &self.shared.failing.doubtful_requests;
-            doubtful.note(queue, self.shared.now());
+            doubtful.queues.note(queue, self.shared.now());
         }
         if is_old {
             let problem = "a restore or a repair may have lost the record of an earlier request";
@@ -194,7 +194,7 @@ impl Task {
     fn note_doubt(&self, input: MessageId, problem: &str) {
         self.progress.lock().remark(input, || problem.to_owned());
         let doubtful = &self.shared.failing.doubtful_requests;
-        doubtful.note(&self.spec.queue, self.shared.now());
+        doubtful.queues.note(&self.spec.queue, self.shared.now());
     }
 
     /// Reports each message that `unit` is about to remove, although the handler did not repeat a
