@@ -137,6 +137,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "request-in-doubt",
             "channel-duplicates",
             "forwarding-failing",
+            "keys-unchecked",
         ]
     );
     for alarm in Alarm::ALL {

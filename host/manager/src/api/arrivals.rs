@@ -67,6 +67,8 @@ pub(super) struct Arrivals<'a> {
     lost: BTreeMap<(QueueName, Loss), Vec<MessageId>>,
     /// The messages that were dropped as duplicates, with their ids at the sender.
     repeats: Vec<(MessageId, Repeat)>,
+    /// The messages that arrived too late to check their idempotency keys, with their local ids.
+    unchecked: BTreeMap<QueueName, Vec<MessageId>>,
     /// The batch's arrival time. Each message carries its delay and expiry as durations, which are
     /// measured from this time.
     arrival: Timestamp,
@@ -89,6 +91,7 @@ impl<'a> Arrivals<'a> {
             expired: 0,
             lost: BTreeMap::new(),
             repeats: Vec::new(),
+            unchecked: BTreeMap::new(),
             arrival: shared.now(),
         }
     }
@@ -260,13 +263,23 @@ impl<'a> Arrivals<'a> {
         self.take_room(&route, put)?;
         put.header.hop_count += u8::from(is_relayed);
         route.address(put);
+        self.start_window(put, &route);
+        Ok(())
+    }
+
+    /// Starts the idempotency window of an accepted put, or removes a key that is not stored here.
+    fn start_window(&mut self, put: &mut Put, route: &Route) {
         // Only the home stores the key, or a message relayed twice would count as a duplicate.
         let window = route.attributes.idempotency_window;
-        put.key.take_if(|_| is_relayed || window == 0);
-        if let Some(key) = &mut put.key {
-            key.until = self.shared.now().after(window);
+        put.key.take_if(|_| route.remote().is_some() || window == 0);
+        let Some(key) = &mut put.key else { return };
+        key.until = self.shared.now().after(window);
+        // The put may repeat one that took another route, and whose key expired during the wait.
+        // Half of the window is left for the producer's retry.
+        if self.arrival.since(put.header.put_time) > window / 2 {
+            let ids = self.unchecked.entry(put.queue.clone()).or_default();
+            ids.push(put.header.id);
         }
-        Ok(())
     }
 
     /// Returns whether `carried` is a message that a move of `queue` has taken from here to the
@@ -405,9 +418,12 @@ impl<'a> Arrivals<'a> {
 
     /// Updates the metrics and reports the dropped messages, after the batch has been committed.
     pub(super) fn count(self) {
+        let log = &self.shared.channels.repeats;
         for (id, repeat) in &self.repeats {
-            let log = &self.shared.channels.repeats;
             log.report(self.from, *id, repeat, self.arrival);
+        }
+        for (queue, ids) in &self.unchecked {
+            log.report_unchecked(self.from, queue, ids, self.arrival);
         }
         for ((queue, loss), ids) in &self.lost {
             tracing::warn!(%queue, sender = %self.from, ?ids,

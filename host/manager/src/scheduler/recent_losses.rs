@@ -69,6 +69,9 @@ pub(crate) struct SavedLosses {
     /// The queues whose handlers made a doubtful request, each with the time of the latest one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     requests: BTreeMap<QueueName, Timestamp>,
+    /// The queues that received a message too late to check its key, each with the latest time.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    late_arrivals: BTreeMap<QueueName, Timestamp>,
 }
 
 impl SavedLosses {
@@ -226,6 +229,7 @@ pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLos
     cx.shared.alternate_losses.restore(saved.exchanges.clone());
     (cx.shared.failing.redriven).restore(saved.redriven.clone(), now);
     (cx.shared.failing.doubtful_requests.queues).restore(saved.requests.clone());
+    (cx.shared.channels.repeats.unchecked).restore(saved.late_arrivals.clone());
     cx.losses = RecentLosses {
         expiries: saved.expiries.clone(),
         missed: saved.missed.clone(),
@@ -252,6 +256,7 @@ pub(super) fn save(cx: &mut Context, now: Timestamp) -> SavedLosses {
         databases: losses.databases.clone(),
         late_puts: losses.late_puts.clone(),
         redriven: cx.shared.failing.redriven.snapshot(now),
+        late_arrivals: cx.shared.channels.repeats.unchecked.snapshot(),
         requests: cx.shared.failing.doubtful_requests.queues.snapshot(),
     };
     losses.saved.clone()
@@ -267,7 +272,9 @@ pub(super) fn has_unsaved(cx: &Context) -> bool {
     let exchanges = cx.shared.alternate_losses.snapshot();
     let expiries = expiries_with_alarm(cx);
     let requests = cx.shared.failing.doubtful_requests.queues.snapshot();
+    let late_arrivals = cx.shared.channels.repeats.unchecked.snapshot();
     is_ahead(&queues, &saved.queues, |it| it.2)
+        || is_ahead(&late_arrivals, &saved.late_arrivals, |it| *it)
         || is_ahead(&requests, &saved.requests, |it| *it)
         || cx.shared.failing.redriven.snapshot(cx.shared.now()) != saved.redriven
         || is_ahead(&exchanges, &saved.exchanges, |it| *it)

@@ -99,6 +99,7 @@ const OPEN_ALARMS: &[&str] = &[
     "repeated-deferrals",
     "messages-dropped",
     "request-in-doubt",
+    "keys-unchecked",
 ];
 
 fn is_open(reason: &str) -> bool {

@@ -374,3 +374,27 @@ fn messages_that_cannot_be_forwarded_to_their_home_raise_an_alarm() {
     check_outage(&mut net, ("forwarding-failing", "q"), |_| {}, define);
     assert_eq!(net.at[B].bodies("q"), bodies);
 }
+
+#[test]
+fn a_key_that_waited_for_most_of_its_window_raises_an_alarm() {
+    for (key, minutes, is_raised) in [
+        (Some("k"), 6, true),
+        (Some("k"), 2, false),
+        (None, 6, false),
+    ] {
+        let mut net = Net::new();
+        net.define("r", &[("home", "b")]);
+        net.cut = Some((A, B));
+        net.at[A].put_with("r", "m", key.map(super::keyed).unwrap_or_default());
+        net.pass_time(minutes * 60_000);
+        net.cut = None;
+        net.finish();
+        net.run(10);
+        net.crash(B);
+        net.run(10);
+        assert_eq!(net.at[B].depth("r"), 1);
+        assert_eq!(net.at[B].alarm("keys-unchecked").is_some(), is_raised);
+        net.pass_time(3_600_000);
+        assert!(net.at[B].alarm("keys-unchecked").is_none());
+    }
+}
