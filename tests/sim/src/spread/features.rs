@@ -112,6 +112,7 @@ impl Spread {
             let filter = DeadLetterFilter {
                 from: Some(name(OUT)),
                 reason: Some("undeliverable".to_owned()),
+                include_unchecked: true,
                 ..DeadLetterFilter::default()
             };
             if handle
