@@ -206,10 +206,9 @@ impl ManagerState {
         options: &PutOptions,
         route: &Route,
     ) -> Result<Option<String>, StoreError> {
-        // Only queues that are non-persistent by default need this check. If the first sender
-        // explicitly asked for non-persistence, its key records that, and the store detects the
-        // conflict itself.
-        if route.attributes.default_persistent || options.persistent != Some(true) {
+        // The store detects the conflict only if the first sender explicitly asked for
+        // non-persistence. The queue's default may have changed since the first put.
+        if options.persistent != Some(true) {
             return Ok(None);
         }
         let Some(key) = valid_key(options).map(|key| route.key(key)) else {

@@ -94,6 +94,8 @@ fn a_retry_is_a_repeat_although_the_default_persistence_has_changed() {
     let first = rig.put_all(vec![keyed("k", "body")]).unwrap();
     rig.define("q", &[("default-persistence", "persistent")]);
     assert_eq!(rig.put_all(vec![keyed("k", "body")]).unwrap(), first);
+    let explicit = rig.put_all(vec![with_persistence("k", Some(true))]);
+    assert_eq!(explicit.unwrap_err().code, Code::DuplicateKey);
 }
 
 fn with_handler() -> Rig {
