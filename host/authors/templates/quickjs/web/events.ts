@@ -7,12 +7,18 @@ import { milliseconds } from "../values.js";
 import { expose } from "./expose.ts";
 
 type Listener = ((event: Event) => void) | { handleEvent(event: Event): void };
-type ListenerOptions = boolean | { once?: boolean; signal?: AbortSignal };
+type ListenerOptions = boolean | { capture?: boolean; once?: boolean; signal?: AbortSignal };
 
 interface Registration {
+  listener: Listener;
+  capture: boolean;
   once: boolean;
   /** Calls the listener on behalf of the unit of work that last added it. */
   enter(task: () => void): void;
+}
+
+function captures(options?: ListenerOptions): boolean {
+  return Boolean(typeof options === "object" ? options?.capture : options);
 }
 
 /** The events whose remaining listeners are skipped. */
@@ -67,32 +73,40 @@ function notify(listener: Listener, event: Event): void {
 
 export class EventTarget {
   /** For each type, the listeners in the order in which they were added. */
-  readonly #listeners = new Map<string, Map<Listener, Registration>>();
+  readonly #listeners = new Map<string, Set<Registration>>();
+
+  #find(type: string, listener: Listener, capture: boolean): Registration | undefined {
+    const listeners = Array.from(this.#listeners.get(type) ?? []);
+    return listeners.find((it) => it.listener === listener && it.capture === capture);
+  }
 
   addEventListener(type: string, listener: Listener | null, options?: ListenerOptions): void {
     const { once = false, signal = undefined } = (typeof options === "object" && options) || {};
-    const listeners = this.#listeners.get(type) ?? new Map<Listener, Registration>();
+    const listeners = this.#listeners.get(type) ?? new Set<Registration>();
     if (!listener || signal?.aborted) return;
     if (this instanceof AbortSignal) mayBeDropped();
-    const [known, enter] = [listeners.get(listener), captureUnit()];
+    const added = { listener, capture: captures(options), once, enter: captureUnit() };
+    const known = this.#find(type, listener, added.capture);
     if (known) {
-      known.enter = enter;
+      known.enter = added.enter;
       return;
     }
-    this.#listeners.set(type, listeners.set(listener, { once, enter }));
-    signal?.addEventListener("abort", () => listeners.delete(listener));
+    this.#listeners.set(type, listeners.add(added));
+    signal?.addEventListener("abort", () => listeners.delete(added));
   }
 
-  removeEventListener(type: string, listener: Listener): void {
-    this.#listeners.get(type)?.delete(listener);
+  removeEventListener(type: string, listener: Listener, options?: ListenerOptions): void {
+    const known = this.#find(type, listener, captures(options));
+    if (known) this.#listeners.get(type)?.delete(known);
   }
 
   dispatchEvent(event: Event): boolean {
     event.target = event.currentTarget = this;
     const listeners = this.#listeners.get(event.type);
-    for (const [listener, { once, enter }] of Array.from(listeners ?? [])) {
-      if (stopped.has(event) || !listeners?.has(listener)) continue;
-      if (once) listeners.delete(listener);
+    for (const registration of Array.from(listeners ?? [])) {
+      const { listener, once, enter } = registration;
+      if (stopped.has(event) || !listeners?.has(registration)) continue;
+      if (once) listeners.delete(registration);
       enter(() => notify(listener, event));
     }
     stopped.delete(event);
