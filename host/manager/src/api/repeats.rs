@@ -4,7 +4,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_store::{CommitError, KnownKey};
+use oncue_store::KnownKey;
 
 use super::handle::{Handle, Messages};
 use crate::contract::error::ApiError;
@@ -18,7 +18,6 @@ impl Handle {
     /// the queue's limits were tightened since. Returns `None` if the queue's own attributes apply.
     ///
     /// # Errors
-    /// - `duplicate-key` if a persistent put has the key of a non-persistent message.
     /// - `put-disabled` if `request.options.is_repeat_only` is set but the put is not a retry.
     /// - A failed read.
     #[inline]
@@ -29,10 +28,6 @@ impl Handle {
     ) -> Result<Option<Box<QueueAttributes>>, ApiError> {
         // The substitutes let the put pass validation and reach the store, which matches its
         // idempotency key. Their `max_depth` of 0 ensures that no new message is created.
-        if let Some(key) = self.shared.non_persistent_key(&request.options, route)? {
-            let queue = route.queue.name.clone();
-            return Err(CommitError::KeyReused { queue, key }.into());
-        }
         let is_repeat_only = request.options.is_repeat_only;
         if let Some(key) = put::valid_key(&request.options)
             && (is_repeat_only || put::is_refused_by(request, &route.attributes))
@@ -41,6 +36,7 @@ impl Handle {
             return Ok(Some(Box::new(QueueAttributes {
                 max_message_length: u64::MAX,
                 max_depth: 0,
+                default_persistent: route.attributes.default_persistent,
                 ..QueueAttributes::default()
             })));
         }

@@ -140,6 +140,8 @@ pub fn build(
             faults,
         ));
     }
+    // The key must record a non-persistent default too, or it could hide a persistent put.
+    let persistent = *(request.options.persistent).get_or_insert(attributes.default_persistent);
     let key = key_for(&request, attributes.idempotency_window, now);
     let PutRequest {
         queue,
@@ -154,7 +156,7 @@ pub fn build(
         group: options.group,
         group_sequence: options.group_sequence,
         priority: options.priority.unwrap_or(attributes.default_priority),
-        persistent: options.persistent.unwrap_or(attributes.default_persistent),
+        persistent,
         content_type: options.content_type,
         properties: options.properties,
         put_time: now,

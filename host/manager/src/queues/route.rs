@@ -12,7 +12,6 @@ use oncue_core::definition::{QueueAttributes, Usage, nearest};
 use oncue_core::message::Message;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{IdempotencyKey, Put};
-use oncue_store::StoreError;
 
 use super::lost_marks;
 use super::redriven::mark_redriven;
@@ -20,7 +19,6 @@ use super::{ManagerState, QueueState};
 use crate::contract::amqp::own_expiry;
 use crate::contract::error::{Advice, ApiError, Suggestion};
 use crate::contract::port::PutOptions;
-use crate::contract::put::valid_key;
 
 /// The resolved destination of a put.
 pub(crate) struct Route {
@@ -196,31 +194,6 @@ impl ManagerState {
             return None;
         }
         Publication::routed("", &source.local().to_amqp()).ok()
-    }
-
-    /// Checks whether a persistent put reuses the idempotency key of a non-persistent message.
-    /// Returns the conflicting key as it appears in the store, or `None`.
-    #[inline]
-    pub(crate) fn non_persistent_key(
-        &self,
-        options: &PutOptions,
-        route: &Route,
-    ) -> Result<Option<String>, StoreError> {
-        // The store detects the conflict only if the first sender explicitly asked for
-        // non-persistence. The queue's default may have changed since the first put.
-        if options.persistent != Some(true) {
-            return Ok(None);
-        }
-        let Some(key) = valid_key(options).map(|key| route.key(key)) else {
-            return Ok(None);
-        };
-        let queue = &route.queue.name;
-        let Some(known) = self.store.key(queue, &key, self.now())? else {
-            return Ok(None);
-        };
-        let first = self.store.find(queue, known.id)?;
-        let is_non_persistent = first.is_some_and(|it| !it.message.header.persistent);
-        Ok(is_non_persistent.then(|| key.into_owned()))
     }
 
     /// Determines which local queue stores a put to `name`, and which limits apply.

@@ -19,7 +19,7 @@ use super::output::route_of_edited;
 use super::task::Task;
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::key_for;
-use crate::contract::port::{PortError, PutOptions, PutRequest};
+use crate::contract::port::{PortError, PutRequest};
 use crate::contract::put::{is_refused_by, property_bytes, valid_key};
 use crate::contract::reply::{self, NO_REQUEST, is_reply_queue};
 use crate::observe::traces::Sending;
@@ -160,7 +160,7 @@ impl Task {
         let own = unit.puts.iter().filter(|put| put.queue == queue_state.name);
         let own = own.count() as u64;
         let depth = queue_state.depth() + own;
-        let is_persistent = self.persistence(&request.options, route)?;
+        let is_persistent = (request.options.persistent).unwrap_or(attributes.default_persistent);
         // A repeated put needs no room, and must succeed even if the queue was altered since.
         if valid_key(&request.options).is_some()
             && (depth >= attributes.max_depth || is_refused_by(&request, attributes))
@@ -346,20 +346,6 @@ impl Task {
             first: None,
             pending: None,
         }
-    }
-
-    /// Returns whether a new message is persistent. The put's options override the queue's default.
-    ///
-    /// Fails if the put is persistent but reuses the idempotency key of a message stored as
-    /// non-persistent by default.
-    fn persistence(&self, options: &PutOptions, route: &Route) -> Result<bool, PutError> {
-        // Accepting the put as a duplicate would promise durability that the stored message lacks.
-        let taken = self.shared.non_persistent_key(options, route);
-        if let Some(key) = taken.map_err(PutError::Store)? {
-            return Err(duplicate_key(&route.queue.name, &key));
-        }
-        let default = route.attributes.default_persistent;
-        Ok(options.persistent.unwrap_or(default))
     }
 
     /// Returns the message that already has this idempotency key, in the unit of work or in the

@@ -88,14 +88,23 @@ fn a_persistent_put_is_no_repeat_of_a_non_persistent_message() {
 }
 
 #[test]
-fn a_retry_is_a_repeat_although_the_default_persistence_has_changed() {
+fn a_put_is_no_repeat_once_the_default_has_made_it_persistent() {
     let mut rig = Rig::new();
     rig.define("q", &[("default-persistence", "non-persistent")]);
     let first = rig.put_all(vec![keyed("k", "body")]).unwrap();
-    rig.define("q", &[("default-persistence", "persistent")]);
+    rig.define(
+        "q",
+        &[
+            ("default-persistence", "non-persistent"),
+            ("put", "disabled"),
+        ],
+    );
     assert_eq!(rig.put_all(vec![keyed("k", "body")]).unwrap(), first);
-    let explicit = rig.put_all(vec![with_persistence("k", Some(true))]);
-    assert_eq!(explicit.unwrap_err().code, Code::DuplicateKey);
+    rig.define("q", &[("default-persistence", "persistent")]);
+    for persistent in [None, Some(true)] {
+        let again = rig.put_all(vec![with_persistence("k", persistent)]);
+        assert_eq!(again.unwrap_err().code, Code::DuplicateKey);
+    }
 }
 
 fn with_handler() -> Rig {
