@@ -4,6 +4,7 @@
 //! Operations on messages go straight to the store. Definitions and queries about triggering go
 //! through the scheduler, which owns that state.
 
+mod arrival_reports;
 mod arrivals;
 mod backups;
 mod bulk;

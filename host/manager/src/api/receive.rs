@@ -14,6 +14,7 @@ use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};
 use oncue_store::CommitError;
 use serde::{Deserialize, Serialize};
 
+use super::arrival_reports::commit_and_report;
 use super::arrivals::Arrivals;
 use super::handle::Channels;
 use super::overflow::Overflowing;
@@ -23,7 +24,6 @@ use crate::contract::link::encode;
 use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{read_row, write_row};
 use crate::queues::{lost_marks, own_name};
-use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 
 /// The key-value namespace that tracks the messages received from each remote queue manager. The
 /// key is the manager's name, and the value is a [`Received`].
@@ -228,12 +228,8 @@ impl Channels<'_> {
             // position and stop the channel.
             unit.writes.push(write_row(ASKED, "last", &shared.now()));
         }
-        let dead_letters = ReceivedDeadLetters::record(shared, &mut unit);
-        match store.commit(unit).await {
-            Ok(_) => {
-                arrivals.count();
-                dead_letters.report(shared);
-            }
+        match commit_and_report(shared, unit, arrivals).await {
+            Ok(()) => {}
             Err(
                 CommitError::Conflict(_)
                 | CommitError::QueueFull { .. }
