@@ -29,6 +29,7 @@ pub(super) async fn commit_and_report(
     arrivals: Arrivals<'_>,
 ) -> Result<(), CommitError> {
     let dead_letters = ReceivedDeadLetters::record(shared, &mut unit);
+    unit.writes.extend(arrivals.report_late());
     // Cancelling the request does not cancel the commit, and a resent batch is not examined again.
     let batch = Some((arrivals, dead_letters));
     let mut report = Report { shared, batch };

@@ -10,7 +10,7 @@ use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::queue::checks::RefusedUnit;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{PendingPut, Put};
+use oncue_core::unit_of_work::{PendingPut, Put, StateWrite};
 use oncue_store::{CommitError, StoreError};
 
 use super::carried_records::combined;
@@ -274,9 +274,8 @@ impl<'a> Arrivals<'a> {
         put.key.take_if(|_| route.remote().is_some() || window == 0);
         let Some(key) = &mut put.key else { return };
         key.until = self.shared.now().after(window);
-        // The put may repeat one that took another route, and whose key expired during the wait.
-        // Half of the window is left for the producer's retry.
-        if self.arrival.since(put.header.put_time) > window / 2 {
+        let late = &self.shared.channels.late;
+        if late.is_late(&put.queue, window, put.header.put_time, self.arrival) {
             let ids = self.unchecked.entry(put.queue.clone()).or_default();
             ids.push(put.header.id);
         }
@@ -416,14 +415,16 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
+    /// Reports the late messages, and returns the write that belongs in the batch's commit.
+    pub(super) fn report_late(&self) -> Option<StateWrite> {
+        (self.shared.channels.late).report(self.from, &self.unchecked, self.arrival)
+    }
+
     /// Updates the metrics and reports the dropped messages, after the batch has been committed.
     pub(super) fn count(self) {
         let log = &self.shared.channels.repeats;
         for (id, repeat) in &self.repeats {
             log.report(self.from, *id, repeat, self.arrival);
-        }
-        for (queue, ids) in &self.unchecked {
-            log.report_unchecked(self.from, queue, ids, self.arrival);
         }
         for ((queue, loss), ids) in &self.lost {
             tracing::warn!(%queue, sender = %self.from, ?ids,

@@ -2,6 +2,7 @@
 
 pub(crate) mod blocked_groups;
 mod forwarding;
+pub(crate) mod late_arrivals;
 pub(crate) mod repeats;
 
 use std::collections::BTreeMap;
@@ -59,6 +60,7 @@ pub(crate) fn write_row(namespace: &str, key: &str, row: &impl Serialize) -> Sta
 pub(crate) struct Channels {
     pub(crate) link: Option<Arc<dyn ChannelLink>>,
     pub(crate) by_name: RwLock<BTreeMap<ManagerName, Arc<Channel>>>,
+    pub(crate) late: late_arrivals::LateArrivals,
     pub(crate) repeats: repeats::RepeatLog,
     pub(crate) restored_redrive: RestoredRedrive,
 }
@@ -68,6 +70,7 @@ impl Channels {
         Self {
             link,
             by_name: RwLock::default(),
+            late: late_arrivals::LateArrivals::default(),
             repeats: repeats::RepeatLog::default(),
             restored_redrive: RestoredRedrive::default(),
         }

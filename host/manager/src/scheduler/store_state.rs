@@ -211,7 +211,7 @@ pub(super) fn check_share_alarms(cx: &mut Context, now: Timestamp) {
     for (queue, detail) in cx.shared.failing.doubtful_requests.alarms(now) {
         cx.set_alarm(Subject::Queue(queue), Alarm::RequestInDoubt, detail, now);
     }
-    for (queue, detail) in cx.shared.channels.repeats.alarms(now) {
+    for (queue, detail) in cx.shared.channels.late.alarms(now) {
         cx.set_alarm(Subject::Queue(queue), Alarm::KeysUnchecked, detail, now);
     }
     for (queue, detail) in cx.shared.declared.losses.alarms(now) {

@@ -1,11 +1,9 @@
-//! Reports the received messages that are dropped as duplicates, or that may be duplicates.
+//! Logs the received messages that are dropped as duplicates. It does not decide what is dropped.
 
 use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
-
-use crate::queues::failing::recent_queues::RecentQueues;
 
 /// The minimum interval between two warnings.
 const PAUSE: Millis = 10_000;
@@ -20,13 +18,11 @@ pub(crate) struct Repeat {
     pub(crate) is_late: bool,
 }
 
-/// The state of the warnings and the alarm about duplicates.
+/// Limits the rate of warnings about dropped duplicates.
 #[derive(Default)]
 pub(crate) struct RepeatLog {
     /// The time of the last warning, and the number of warnings suppressed since then.
     last: Mutex<Option<(Timestamp, u64)>>,
-    /// The queues that have received a message too late to check its idempotency key.
-    pub(crate) unchecked: RecentQueues,
 }
 
 impl RepeatLog {
@@ -55,30 +51,6 @@ impl RepeatLog {
                  earlier put"
             );
         }
-    }
-
-    /// Logs the messages that arrived too late to check their keys, and raises `keys-unchecked`.
-    pub(crate) fn report_unchecked(
-        &self,
-        from: &ManagerName,
-        queue: &QueueName,
-        ids: &[MessageId],
-        now: Timestamp,
-    ) {
-        tracing::warn!(%queue, sender = %from, ?ids,
-            "stored messages that arrived too late to check their idempotency keys");
-        self.unchecked.note(queue, now);
-    }
-
-    /// Returns the text of `keys-unchecked` for each tracked queue, or `None` if it has timed out.
-    pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {
-        self.unchecked.alarms(now, |queue| {
-            format!(
-                "queue \"{queue}\" may have received duplicates. Messages waited for a channel \
-                 for more than half of the queue's idempotency-window, so the keys of earlier \
-                 puts may have expired"
-            )
-        })
     }
 
     /// Returns the number of warnings suppressed since the last one, or `None` if no warning is

@@ -387,9 +387,12 @@ fn a_key_that_waited_for_most_of_its_window_raises_an_alarm() {
         net.cut = Some((A, B));
         net.at[A].put_with("r", "m", key.map(super::keyed).unwrap_or_default());
         net.pass_time(minutes * 60_000);
+        // A longer window does not bring back the keys that have expired.
+        net.at[B].define("r", &[("home", "b"), ("idempotency-window", "1h")]);
+        net.run(2);
+        net.crash(B);
         net.cut = None;
-        net.finish();
-        net.run(10);
+        net.until(|net| net.at[B].depth("r") == 1);
         net.crash(B);
         net.run(10);
         assert_eq!(net.at[B].depth("r"), 1);
