@@ -110,16 +110,28 @@ fn hold_behind_retry(
     })
 }
 
-/// Returns whether `message` is a duplicate that keeps the later dead letters of its group behind
-/// the put that repeated it.
-pub(super) fn holds_group_for_retry(
+/// What the idempotency key of a dead letter shows about a retry of its put.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Retry {
+    /// A retry was stored, and has yet to be handled.
+    Unhandled,
+    /// The key of a retry may have been forgotten.
+    Unknown,
+}
+
+/// Returns `None` if no retry of the put of `message` can still be waiting.
+pub(super) fn retry_of(
     shared: &ManagerState,
     message: &Message,
     record: &DeadLetter,
-) -> Result<bool, StoreError> {
+) -> Result<Option<Retry>, StoreError> {
     let queue = shared.localized(&record.queue);
-    Ok(PendingChecks::default().check_key(shared, &queue, message)?
-        && hold_behind_retry(shared, &queue, message).is_some())
+    Ok(
+        match PendingChecks::default().check_key(shared, &queue, message)? {
+            true => hold_behind_retry(shared, &queue, message).map(|_| Retry::Unhandled),
+            false => may_be_duplicate(shared, &queue, message).then_some(Retry::Unknown),
+        },
+    )
 }
 
 /// Returns the record that a dead letter keeps after a redrive, ready to be stored. `browsed` is

@@ -1,17 +1,17 @@
 //! Removes dead letters permanently.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::code::Code;
-use oncue_core::message::DeadLetterReason;
+use oncue_core::message::{DeadLetterReason, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Disposition;
 
-use super::selection::{Selection, group_of};
+use super::selection::{MessageGroup, Selection, group_of};
 use super::{DeadLetterFilter, DeadLettersDone, Listing};
 use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
-use crate::api::pending_puts::holds_group_for_retry;
+use crate::api::pending_puts::{Retry, retry_of};
 use crate::contract::error::ApiError;
 
 impl DeadLetters<'_> {
@@ -74,8 +74,8 @@ impl DeadLetters<'_> {
                     let id = message.header.id;
                     if !selected.oldest.contains_key(&id.sequence) {
                         *newest = Some(id.sequence).max(*newest);
-                    } else if holds_group_for_retry(self.shared, message, record)? {
-                        duplicates.push((id, group));
+                    } else if let Some(retry) = retry_of(self.shared, message, record)? {
+                        duplicates.push((id, group, retry));
                     }
                 }
             }
@@ -85,16 +85,58 @@ impl DeadLetters<'_> {
             }
             self.handle.give_way().await?;
         }
-        duplicates.retain(|(id, group)| newest_kept[group] > Some(id.sequence));
-        let Some((id, _)) = duplicates.first() else {
+        duplicates.retain(|(id, group, _)| newest_kept[group] > Some(id.sequence));
+        let Some(id) = self.first_with_waiting_retry(duplicates).await? else {
             return Ok(());
         };
         let text = format!(
-            "nothing was discarded: dead letter {id} keeps the later dead letters of its group in \
-             order. Redrive or discard those first. If their order does not matter, delete it \
+            "nothing was discarded: dead letter {id} keeps the later dead letters of its group \
+             behind a possible retry of its put. Repeat the discard when the group's other \
+             messages have been handled. If the order does not matter, delete the dead letter \
              with \"oncue message remove\""
         );
         Err(ApiError::new(Code::MessageInUse, text))
+    }
+
+    /// Returns one of `duplicates` whose retry may still be waiting. Without a key, any newer
+    /// message of the same group may be that retry.
+    async fn first_with_waiting_retry(
+        self,
+        duplicates: Vec<(MessageId, MessageGroup, Retry)>,
+    ) -> Result<Option<MessageId>, ApiError> {
+        let mut oldest = BTreeMap::new();
+        for (id, (queue, name), retry) in duplicates {
+            if retry == Retry::Unhandled {
+                return Ok(Some(id));
+            }
+            let known = oldest
+                .entry((self.shared.localized(&queue), name))
+                .or_insert(id);
+            *known = std::cmp::min_by_key(*known, id, |it| it.sequence);
+        }
+        let mut queues = BTreeSet::from_iter(oldest.keys().map(|it| it.0.clone()));
+        queues.retain(|it| self.shared.depth(it) > 0);
+        for queue in queues {
+            let mut cursor = None;
+            for _ in 0..MAX_BULK_PAGES {
+                let page = self.handle.bulk_page(&queue, cursor)?;
+                for browsed in &page.messages {
+                    let header = &browsed.message.header;
+                    if let Some(name) = &header.group
+                        && let Some(id) = oldest.get(&(queue.clone(), name.clone()))
+                        && id.sequence < header.id.sequence
+                    {
+                        return Ok(Some(*id));
+                    }
+                }
+                cursor = page.next;
+                if cursor.is_none() {
+                    break;
+                }
+                self.handle.give_way().await?;
+            }
+        }
+        Ok(None)
     }
 
     /// Fails if a selected dead letter may have been redriven and committed before a restore.

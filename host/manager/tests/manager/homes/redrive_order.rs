@@ -46,15 +46,24 @@ fn a_filter_does_not_let_blocked_messages_overtake_their_blocker() {
 
 #[test]
 fn a_duplicate_that_holds_its_group_is_not_discarded_alone() {
-    let mut net = with_blocked_group();
-    put(&mut net, B, "1");
-    let handle = net.at[B].handle.clone();
-    for (max, expected) in [(1, Err(Code::MessageInUse)), (2, Ok(2))] {
-        let filter = DeadLetterFilter {
-            max,
-            ..DeadLetterFilter::default()
-        };
-        let result = net.at[B].ask(handle.dead_letters().discard(&name(DEAD), &filter));
-        assert_eq!(result.map(|it| it.done).map_err(|it| it.code), expected);
+    for (is_retried, max, expected) in [
+        (true, 1, Err(Code::MessageInUse)),
+        (true, 2, Ok(2)),
+        (false, 1, Ok(1)),
+    ] {
+        for age in [0, 3_600_000] {
+            let mut net = with_blocked_group();
+            if is_retried {
+                put(&mut net, B, "1");
+            }
+            net.at[B].advance(age);
+            let filter = DeadLetterFilter {
+                max,
+                ..DeadLetterFilter::default()
+            };
+            let handle = net.at[B].handle.clone();
+            let result = net.at[B].ask(handle.dead_letters().discard(&name(DEAD), &filter));
+            assert_eq!(result.map(|it| it.done).map_err(|it| it.code), expected);
+        }
     }
 }
