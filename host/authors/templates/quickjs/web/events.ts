@@ -11,14 +11,28 @@ type ListenerOptions = boolean | { capture?: boolean; once?: boolean; signal?: A
 
 interface Registration {
   listener: Listener;
-  capture: boolean;
   once: boolean;
   /** Calls the listener on behalf of the unit of work that last added it. */
   enter(task: () => void): void;
 }
 
-function captures(options?: ListenerOptions): boolean {
-  return Boolean(typeof options === "object" ? options?.capture : options);
+/** Stands for a listener in its capturing registration, which is separate from its other one. */
+const capturing = new WeakMap<Listener, object>();
+
+/** Returns the object that identifies a listener's registration. */
+function keyOf(listener: Listener, options?: ListenerOptions): object {
+  if (!(typeof options === "object" ? options?.capture : options)) return listener;
+  const key = capturing.get(listener) ?? {};
+  capturing.set(listener, key);
+  return key;
+}
+
+const essential = new WeakSet<Listener>();
+
+/** Marks a listener of the kit, which must run even after `stopImmediatePropagation`. */
+export function unstoppable(listener: () => void): () => void {
+  essential.add(listener);
+  return listener;
 }
 
 /** The events whose remaining listeners are skipped. */
@@ -73,40 +87,34 @@ function notify(listener: Listener, event: Event): void {
 
 export class EventTarget {
   /** For each type, the listeners in the order in which they were added. */
-  readonly #listeners = new Map<string, Set<Registration>>();
-
-  #find(type: string, listener: Listener, capture: boolean): Registration | undefined {
-    const listeners = Array.from(this.#listeners.get(type) ?? []);
-    return listeners.find((it) => it.listener === listener && it.capture === capture);
-  }
+  readonly #listeners = new Map<string, Map<object, Registration>>();
 
   addEventListener(type: string, listener: Listener | null, options?: ListenerOptions): void {
     const { once = false, signal = undefined } = (typeof options === "object" && options) || {};
-    const listeners = this.#listeners.get(type) ?? new Set<Registration>();
+    const listeners = this.#listeners.get(String(type)) ?? new Map<object, Registration>();
     if (!listener || signal?.aborted) return;
     if (this instanceof AbortSignal) mayBeDropped();
-    const added = { listener, capture: captures(options), once, enter: captureUnit() };
-    const known = this.#find(type, listener, added.capture);
+    const key = keyOf(listener, options);
+    const [known, enter] = [listeners.get(key), captureUnit()];
     if (known) {
-      known.enter = added.enter;
+      known.enter = enter;
       return;
     }
-    this.#listeners.set(type, listeners.add(added));
-    signal?.addEventListener("abort", () => listeners.delete(added));
+    this.#listeners.set(String(type), listeners.set(key, { listener, once, enter }));
+    const remove = () => listeners.delete(key);
+    signal?.addEventListener("abort", unstoppable(remove));
   }
 
-  removeEventListener(type: string, listener: Listener, options?: ListenerOptions): void {
-    const known = this.#find(type, listener, captures(options));
-    if (known) this.#listeners.get(type)?.delete(known);
+  removeEventListener(type: string, listener: Listener | null, options?: ListenerOptions): void {
+    if (listener) this.#listeners.get(String(type))?.delete(keyOf(listener, options));
   }
 
   dispatchEvent(event: Event): boolean {
     event.target = event.currentTarget = this;
     const listeners = this.#listeners.get(event.type);
-    for (const registration of Array.from(listeners ?? [])) {
-      const { listener, once, enter } = registration;
-      if (stopped.has(event) || !listeners?.has(registration)) continue;
-      if (once) listeners.delete(registration);
+    for (const [key, { listener, once, enter }] of Array.from(listeners ?? [])) {
+      if (!listeners?.has(key) || (stopped.has(event) && !essential.has(listener))) continue;
+      if (once) listeners.delete(key);
       enter(() => notify(listener, event));
     }
     stopped.delete(event);
@@ -156,7 +164,8 @@ export class AbortSignal extends EventTarget {
     const first = sources.find((source) => source.aborted);
     if (first) return AbortSignal.abort(first.reason);
     for (const source of sources) {
-      source.addEventListener("abort", () => abort(signal, source.reason), { signal });
+      const follow = unstoppable(() => abort(signal, source.reason));
+      source.addEventListener("abort", follow, { signal });
     }
     signal.#refresh = () => void sources.some((source) => source.aborted);
     return signal;

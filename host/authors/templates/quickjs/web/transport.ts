@@ -12,7 +12,7 @@ import { needInstance } from "../snapshot.js";
 import { binaryOf, fromBinary } from "../text.js";
 import { duration, scheduler } from "../timers.ts";
 import { type Bytes, concat } from "./bytes.ts";
-import type { AbortSignal } from "./events.ts";
+import { type AbortSignal, unstoppable } from "./events.ts";
 
 /** The number of connections that the host gives an instance. Further requests wait here. */
 const MAX_ACTIVE = 8;
@@ -190,7 +190,7 @@ export function send(outgoing: Outgoing, signal: AbortSignal): Promise<Incoming>
     reject(signal.reason);
     startQueued();
   };
-  signal.addEventListener("abort", cancel);
+  signal.addEventListener("abort", unstoppable(cancel));
   queued.add(transfer);
   startQueued();
   return promise.finally(() => signal.removeEventListener("abort", cancel));
