@@ -335,3 +335,27 @@ fn a_partial_redrive_of_a_long_group_waits_for_a_message_that_fails_again() {
     keep_sending(&mut paris, &mut berlin);
     assert_eq!(arrived(&berlin, "orders"), bodies);
 }
+
+#[test]
+fn the_receiver_reports_an_expiry_although_the_sender_disconnects_during_the_commit() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("first", &mut berlin);
+    let expiring = PutOptions {
+        expiry: Some(60_000),
+        ..PutOptions::default()
+    };
+    paris.rig.put_with("orders@berlin", "m", expiring);
+    paris.cut();
+    paris.rig.advance(600_000);
+    let handle = berlin.rig.handle.clone();
+    while let Some((request, answer)) = paris.request() {
+        let cancelled = handle
+            .channels()
+            .receive(berlin.rights.clone(), request.clone());
+        berlin.rig.poll(&mut Box::pin(cancelled));
+        answer.send(berlin.receive(request)).unwrap();
+    }
+    assert_eq!(arrived(&berlin, "orders"), ["first"]);
+    berlin.rig.advance(2_000);
+    assert!(berlin.rig.alarm("messages-dropped").is_some());
+}
