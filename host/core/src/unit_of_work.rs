@@ -236,7 +236,7 @@ pub struct IdempotencyKey {
     pub until: Timestamp,
 }
 
-/// The suffix that marks a message digest as belonging to an explicitly non-persistent put.
+/// The suffix that marks a message digest as belonging to a non-persistent put.
 ///
 /// The digest is stored with the put's idempotency key. The suffix lets the store reject a later
 /// persistent put that reuses the key.
@@ -253,11 +253,7 @@ pub const DOUBTFUL_DIGEST: [u8; 32] = *b"a repair may have lost this put.";
 impl IdempotencyKey {
     /// Marks this key as belonging to a non-persistent message. A later persistent put with the
     /// same key is then rejected instead of deduplicated.
-    ///
-    /// Call this only if the sender explicitly asked for a non-persistent message.
     pub fn mark_non_persistent(&mut self) {
-        // A queue's default persistence must not set the mark. If the default changed, an identical
-        // retry would be rejected.
         if let Some(digest) = &mut self.body_digest {
             digest[MARK_START..].copy_from_slice(NON_PERSISTENT_MARK);
         }
@@ -266,7 +262,7 @@ impl IdempotencyKey {
     /// Returns whether this put conflicts with an earlier put that used the same idempotency key.
     ///
     /// The puts conflict if their contents differ. A persistent put also conflicts with an earlier
-    /// one that was explicitly non-persistent.
+    /// one that was non-persistent.
     ///
     /// `first` is the digest stored by the earlier put. Returns `false` if either put has no
     /// digest.

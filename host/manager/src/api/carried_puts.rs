@@ -40,7 +40,6 @@ impl ChannelSender<'_> {
             shared.require_amqp()?;
         }
         let salvaged = salvage(&mut options);
-        // This marks the key of a non-persistent message, so that it cannot hide a persistent put.
         options.persistent = Some(carried.persistent);
         let request = PutRequest {
             queue: shared.localized(&carried.to),
