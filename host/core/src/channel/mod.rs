@@ -44,6 +44,10 @@ pub struct ReceiverPosition {
     /// the receiver runs an older oncue version that does not report this.
     #[serde(default)]
     pub dead_letters: u64,
+    /// The time on the receiver's clock. The sender removes it on receipt, so it is never compared
+    /// or stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<Timestamp>,
 }
 
 /// A batch of messages that may have reached the receiving queue manager, but that the receiver has

@@ -113,6 +113,8 @@ impl<'a> Arrivals<'a> {
         batch: &Batch,
         overflowing: &mut Overflowing,
     ) -> Result<Option<MessageId>, ApiError> {
+        // The ages of the messages exclude the time that the batch spent in the network.
+        let transit = batch.sent_at.map_or(0, |sent| self.arrival.since(sent));
         for carried in &batch.messages {
             // The expiry sweep decides whether an expired dead letter is kept.
             if carried.expiry == Some(0)
@@ -125,6 +127,10 @@ impl<'a> Arrivals<'a> {
             self.shared.check_no_switch(&carried.to)?;
             self.check_no_return(&carried.to)?;
             let (mut put, faults) = self.sender().put_of(carried, self.arrival)?;
+            if put.key.is_some() {
+                // The put time decides whether the key can still be checked, here or after a relay.
+                put.header.put_time = Timestamp(put.header.put_time.0.saturating_sub(transit));
+            }
             self.sender().mark_request(&mut put, carried.is_stray);
             if carried.is_stray || carried.dead_letter.is_some() {
                 // The message already had a position in its group, which `carried.id` may not show.
@@ -275,7 +281,7 @@ impl<'a> Arrivals<'a> {
         let Some(key) = &mut put.key else { return };
         key.until = self.shared.now().after(window);
         let late = &self.shared.channels.late;
-        if late.is_late(&put.queue, window, put.header.put_time, self.arrival) {
+        if late.is_late(&put.queue, window, put.header.put_time, self.shared.now()) {
             let ids = self.unchecked.entry(put.queue.clone()).or_default();
             ids.push(put.header.id);
         }

@@ -70,12 +70,13 @@ struct Received {
 impl Received {
     /// Returns the report that tells the sending queue manager which batch was stored last.
     /// `origin` is the id of the local store.
-    fn position(&self, origin: u32) -> ReceiverPosition {
+    fn position(&self, origin: u32, now: Timestamp) -> ReceiverPosition {
         ReceiverPosition {
             origin,
             last: self.last,
             cut_at: self.cut_at,
             dead_letters: self.last_dead_letters,
+            time: Some(now),
         }
     }
 
@@ -240,7 +241,8 @@ impl Channels<'_> {
                 return Err(error.into());
             }
         }
-        Ok(Some(TransferAnswer::Stands(row.position(origin))))
+        let position = row.position(origin, shared.now());
+        Ok(Some(TransferAnswer::Stands(position)))
     }
 
     /// Loads the state of the incoming channel from `sender`, or returns an empty state for a new

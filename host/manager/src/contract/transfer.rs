@@ -139,6 +139,9 @@ pub struct Batch {
     /// The id of the first message that was cut from this batch, if this is a shortened resend of
     /// an earlier batch.
     pub cut_at: Option<MessageId>,
+    /// An estimate of when the batch was sent, on the receiver's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sent_at: Option<Timestamp>,
 }
 
 /// A message as a channel sends it. Times are sent as durations, because the two machines' clocks

@@ -3,6 +3,7 @@
 pub(crate) mod blocked_groups;
 mod forwarding;
 pub(crate) mod late_arrivals;
+mod receiver_clock;
 pub(crate) mod repeats;
 
 use std::collections::BTreeMap;
@@ -150,6 +151,7 @@ pub(crate) struct Status {
     /// send, to check that both ends agree on which batch was delivered last.
     pub(crate) wants_check: bool,
     pub(crate) forwarding: forwarding::Forwarding,
+    pub(crate) receiver_clock: receiver_clock::ReceiverClock,
     /// Whether the channel is allowed to send. This is false if, for example, an operator has
     /// paused the host or the transmission queue, or turned off that queue's trigger.
     pub(crate) may_send: bool,

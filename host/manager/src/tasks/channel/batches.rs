@@ -72,6 +72,7 @@ impl Sender<'_> {
             overflow: overflow.unwrap_or_default(),
             messages,
             cut_at: rest.first().map(|first| first.header.id),
+            sent_at: self.channel.status.lock().receiver_clock.estimate(now),
         }))
     }
 

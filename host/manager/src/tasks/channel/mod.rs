@@ -137,6 +137,12 @@ impl<'a> Sender<'a> {
         status.may_send && status.progress.stop.is_none() && self.shared.phase() == Phase::Running
     }
 
+    /// Returns whether a batch can be sent without first asking for the receiver's state.
+    fn is_in_step(&self) -> bool {
+        let (now, status) = (self.shared.now(), self.channel.status.lock());
+        status.is_in_step && !status.receiver_clock.is_stale(now)
+    }
+
     /// Performs one step of the channel: builds the next batch, or sends one request and handles
     /// the response.
     async fn round(&self) -> Result<ControlFlow<()>, Failed> {
@@ -144,7 +150,7 @@ impl<'a> Sender<'a> {
         if !self.may_send() {
             return Ok(Break(()));
         }
-        let is_in_step = self.channel.status.lock().is_in_step;
+        let is_in_step = self.is_in_step();
         let batch = if is_in_step { self.batch(&held)? } else { None };
         if is_in_step && batch.is_none() {
             if self.advance(&mut held, None).await? {
@@ -159,6 +165,7 @@ impl<'a> Sender<'a> {
             last: batch.position,
             cut_at: None,
             dead_letters: 0,
+            time: None,
         });
         let count = batch.as_ref().map_or(0, |batch| batch.messages.len());
         let lone = batch.as_ref().and_then(LoneMessage::of);
@@ -258,8 +265,13 @@ impl<'a> Sender<'a> {
             true => with_upgrade_hint(error, to),
             false => RequestError::of_link(error),
         })?;
-        decode(&answer)
-            .map_err(|error| unanswered(format!("the response cannot be decoded: {error}")))
+        let mut answer: TransferAnswer = decode(&answer)
+            .map_err(|error| unanswered(format!("the response cannot be decoded: {error}")))?;
+        if let TransferAnswer::Stands(theirs) = &mut answer {
+            let (time, now) = (theirs.time.take(), shared.now());
+            self.channel.status.lock().receiver_clock.record(time, now);
+        }
+        Ok(answer)
     }
 
     /// Describes the receiver's response for an operator.

@@ -5,6 +5,7 @@ mod definitions;
 mod delivery;
 mod forwarding;
 mod groups;
+mod late_batches;
 mod mismatches;
 mod names;
 mod pending;

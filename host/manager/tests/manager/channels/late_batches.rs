@@ -1,0 +1,47 @@
+//! Batches that wait in the network, as they do while the receiver is suspended.
+
+use oncue_manager::contract::port::PutOptions;
+
+use super::{Site, pair};
+
+const MINUTE: u64 = 60_000;
+
+/// Sends a keyed message over a channel that was idle for `idle` on the sender's and the receiver's
+/// clock. Returns whether a delay of the batch by `transit` raises the alarm.
+fn raises_alarm(idle: (u64, u64), transit: u64) -> bool {
+    let (mut paris, mut berlin) = pair();
+    for site in [&mut paris, &mut berlin] {
+        site.rig.define("orders", &[("home", "berlin")]);
+    }
+    paris.order("first", &mut berlin);
+    paris.rig.advance(idle.0);
+    berlin.rig.advance(idle.1);
+    let options = PutOptions {
+        idempotency_key: Some("k".to_owned()),
+        ..PutOptions::default()
+    };
+    paris.rig.put_with("orders", "second", options);
+    deliver_late(&mut paris, &mut berlin, transit);
+    assert_eq!(berlin.rig.depth("orders"), 2);
+    berlin.rig.advance(10_000);
+    berlin.rig.alarm("keys-unchecked").is_some()
+}
+
+fn deliver_late(paris: &mut Site, berlin: &mut Site, transit: u64) {
+    while let Some((request, answer)) = paris.request() {
+        berlin.rig.advance(transit);
+        answer.send(berlin.receive(request)).unwrap();
+    }
+}
+
+#[test]
+fn time_in_the_network_counts_toward_the_idempotency_window() {
+    assert!(raises_alarm((0, 0), 6 * MINUTE));
+    assert!(!raises_alarm((0, 0), MINUTE));
+}
+
+#[test]
+fn idle_time_and_clock_drift_do_not_count_as_time_in_the_network() {
+    assert!(!raises_alarm((30 * MINUTE, 30 * MINUTE), 0));
+    assert!(!raises_alarm((100 * MINUTE, 110 * MINUTE), 0));
+}
