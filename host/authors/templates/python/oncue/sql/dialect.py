@@ -34,26 +34,28 @@ LIMITED_TYPE = re.compile(
 UNLIMITED_NAMES = {"BIT": '"bit"', "CHAR": "BPCHAR", "NCHAR": "BPCHAR"}
 # The casts that change only some values. A mark tells them from casts that the handler wrote.
 NARROWING_CASTS = ("::BIGINT", "::DATE", "::INTEGER", "::SMALLINT")
-IMPLIED = "/*implied*/"
+IMPLIED = "/*oncue-implied*/"
 # The mark for a value that a `TypeDecorator` may have computed, such as cents from a float.
-DECORATED = "/*decorated*/"
+DECORATED = "/*oncue-decorated*/"
 # The largest fraction of such a `Decimal` that always counts as a rounding error.
 TINY = Decimal("1e-15")
 # The mark for a decorated value in a product or a quotient, where even a tiny value matters.
-FACTOR = "/*factor*/"
+FACTOR = "/*oncue-factor*/"
 # The mark for a date whose time of day could change the result of an operator.
-ORDERED = "/*ordered*/"
+ORDERED = "/*oncue-ordered*/"
 MARKS = "|".join(map(re.escape, (IMPLIED, DECORATED, FACTOR, ORDERED)))
 # Follows the cast of a parameter in a derived table, whose value can reach any other expression.
-DERIVED = "/*derived*/"
+DERIVED = "/*oncue-derived*/"
 MARKED_CAST = re.compile(
     rf"(%\(([^)]*)\)s)?({MARKS})(::[A-Z]+(?:\[\])?)((?:{re.escape(DERIVED)})?)"
 )
 # Follows a parameter that has kept its fraction, until the divisions are resolved.
-FRACTION = "/*fraction*/"
-OPERAND = r"((?:(?!/\*divide\*/).)*?)"
+FRACTION = "/*oncue-fraction*/"
+OPERAND = r"((?:(?!/\*oncue-divide\*/).)*?)"
 # SQLAlchemy renders `a // b` as `a / b` if it expects integers. This matches the innermost of them.
-DIVISION = re.compile(rf"/\*divide\*/{OPERAND}/\*by\*/ / {OPERAND}/\*divided\*/", re.DOTALL)
+DIVISION = re.compile(
+    rf"/\*oncue-divide\*/{OPERAND}/\*oncue-by\*/ / {OPERAND}/\*oncue-divided\*/", re.DOTALL
+)
 FACTOR_OPERATORS = (operators.mul, operators.truediv, operators.floordiv)
 ORDER_OPERATORS = (
     *(operators.lt, operators.le, operators.gt, operators.ge),
@@ -229,7 +231,7 @@ class _Compiler(base.PGCompiler):
             dividend, divisor = (self.process(it, **options) for it in operands)
             if not all(is_integer(it) for it in operands):
                 return _truncated_quotient(dividend, divisor)
-            return f"/*divide*/{dividend}/*by*/ / {divisor}/*divided*/"
+            return f"/*oncue-divide*/{dividend}/*oncue-by*/ / {divisor}/*oncue-divided*/"
         text: str = super().visit_floordiv_binary(binary, operator, **options)
         return text
 
