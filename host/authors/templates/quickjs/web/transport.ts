@@ -39,6 +39,9 @@ type Steps<T> = Generator<Pollable, T, void>;
 /** Registers a resource to be freed when the exchange ends. */
 type Own = <T extends Disposable>(resource: T) => T;
 
+/** A failure before the status of the response has arrived. */
+class NoResponse extends Error {}
+
 const tagOf = (error: unknown): string | undefined => Object(error).payload?.tag;
 
 function create({ method, url, headers, body }: Outgoing, own: Own): http.OutgoingRequest {
@@ -112,7 +115,7 @@ function* exchange(outgoing: Outgoing): Steps<Incoming> {
     yield* write(body, outgoing.body ?? new Uint8Array(), own);
     yield own(future.subscribe());
     const result = future.get().val;
-    if (result.tag === "err") throw new Error(result.val.tag);
+    if (result.tag === "err") throw new NoResponse(result.val.tag);
     const response = own(result.val);
     const fields = own(response.headers()).entries();
     const headers = fields.map(([name, value]): [string, string] => [name, binaryOf(value)]);
@@ -132,6 +135,14 @@ const queued = new Set<Transfer>();
 /** The transfers that have begun, each with the pollable that it waits for. */
 const active = new Map<Transfer, Pollable>();
 
+function failure(cause: unknown): TypeError {
+  const why = tagOf(cause) ?? Object(cause).message;
+  const hint = why === "HTTP-request-denied" ? "; add its origin to grants.http" : "";
+  // Libraries such as ky retry only an error with exactly this message.
+  if (cause instanceof NoResponse && !hint) return new TypeError("fetch failed", { cause });
+  return new TypeError(`fetch failed: ${why}${hint}`);
+}
+
 /** Continues a transfer until it has to wait, and returns whether it has ended. */
 function advance(transfer: Transfer): boolean {
   try {
@@ -142,9 +153,7 @@ function advance(transfer: Transfer): boolean {
     }
     if (step.value) transfer.resolve(step.value);
   } catch (cause) {
-    const why = tagOf(cause) ?? Object(cause).message;
-    const hint = why === "HTTP-request-denied" ? "; add its origin to grants.http" : "";
-    transfer.reject(new TypeError(`fetch failed: ${why}${hint}`));
+    transfer.reject(failure(cause));
   }
   active.delete(transfer);
   return true;
