@@ -88,6 +88,7 @@ for (const name of ["indexOf", "lastIndexOf"] as const) {
   const search = prototype[name];
   prototype[name] = function (value: unknown, position?: unknown, given?: string): number {
     const [offset, encoding] = typeof position === "string" ? [NaN, position] : [position, given];
+    if (typeof given === "number") throw new TypeError(`${name} takes no end here; use subarray`);
     if (isUtf16(encoding)) throw new TypeError(`${name} cannot search UTF-16 here; use toString`);
     let start = Math.trunc(Number(offset));
     if (Number.isNaN(start)) start = name === "indexOf" ? 0 : this.length;
