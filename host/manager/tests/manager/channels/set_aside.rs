@@ -133,6 +133,9 @@ fn a_refused_message_that_was_redriven_and_set_aside_keeps_its_position() {
         ..DeadLetterFilter::default()
     };
     assert_eq!(redrive_with(&mut paris, &first), 1);
+    // After hours without traffic, the channel asks for the receiver's time before it sends.
+    let (request, answer) = paris.request().unwrap();
+    answer.send(berlin.receive(request)).unwrap();
     paris.cut();
     paris.stop();
     assert_eq!((paris.reset(SetAside), paris.redrive()), (1, 0));
