@@ -280,8 +280,8 @@ impl<'a> Arrivals<'a> {
         put.key.take_if(|_| route.remote().is_some() || window == 0);
         let Some(key) = &mut put.key else { return };
         key.until = self.shared.now().after(window);
-        let late = &self.shared.channels.late;
-        if late.is_late(&put.queue, window, put.header.put_time, self.shared.now()) {
+        let windows = &self.shared.channels.windows;
+        if windows.is_late(&put.queue, window, put.header.put_time, self.shared.now()) {
             let ids = self.unchecked.entry(put.queue.clone()).or_default();
             ids.push(put.header.id);
         }

@@ -361,6 +361,12 @@ impl Homes<'_> {
             }
             MoveStep::Keys(cargo) => {
                 scheduled_until = cargo.scheduled_until;
+                if let Some((theirs, state)) = cargo.windows.zip(shared.queue_state(&queue))
+                    && (shared.homes.move_of(&queue)).is_some_and(|it| it.other == *from)
+                {
+                    let own = state.attributes.load().idempotency_window;
+                    (shared.channels.windows).import(&queue, theirs, own, shared.now());
+                }
                 let consumed = cargo.has_consumers.then(|| consumed_row(&queue));
                 let mut unit = unpack(cargo)?;
                 unit.records.extend(consumed);

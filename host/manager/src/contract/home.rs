@@ -104,6 +104,19 @@ pub struct Cargo {
     /// Set only in [`MoveStep::Part`], because another queue can move after the first check.
     #[serde(default, skip_serializing_if = "OutputHomes::is_empty")]
     pub output_homes: OutputHomes,
+    /// Set only in [`MoveStep::Keys`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub windows: Option<KeyWindows>,
+}
+
+/// The idempotency windows under which a queue's keys have expired at the source of a move.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct KeyWindows {
+    pub current: Millis,
+    /// The shortest former window, and the time on the source's clock until which it applies.
+    pub former: Option<(Millis, Timestamp)>,
+    /// The time on the source's clock.
+    pub now: Timestamp,
 }
 
 /// Identifies a message of a queue that is being moved, by its original id and put time. The id

@@ -1,6 +1,7 @@
 //! The sender-side state of each channel, shared by the scheduler, the channel's task and the API.
 
 pub(crate) mod blocked_groups;
+mod former_windows;
 mod forwarding;
 pub(crate) mod late_arrivals;
 mod receiver_clock;
@@ -61,6 +62,7 @@ pub(crate) fn write_row(namespace: &str, key: &str, row: &impl Serialize) -> Sta
 pub(crate) struct Channels {
     pub(crate) link: Option<Arc<dyn ChannelLink>>,
     pub(crate) by_name: RwLock<BTreeMap<ManagerName, Arc<Channel>>>,
+    pub(crate) windows: former_windows::FormerWindows,
     pub(crate) late: late_arrivals::LateArrivals,
     pub(crate) repeats: repeats::RepeatLog,
     pub(crate) restored_redrive: RestoredRedrive,
@@ -71,6 +73,7 @@ impl Channels {
         Self {
             link,
             by_name: RwLock::default(),
+            windows: former_windows::FormerWindows::default(),
             late: late_arrivals::LateArrivals::default(),
             repeats: repeats::RepeatLog::default(),
             restored_redrive: RestoredRedrive::default(),

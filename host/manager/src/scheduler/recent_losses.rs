@@ -16,7 +16,6 @@ use super::alarms::Subject;
 use super::context::Context;
 use super::progress_alarms::Stalls;
 use crate::contract::declared::Loss;
-use crate::queues::channel::late_arrivals::FormerWindows;
 use crate::queues::redriven::RedrivenRange;
 
 /// How long lost messages or lost database commits are remembered for their alarms, in
@@ -70,9 +69,6 @@ pub(crate) struct SavedLosses {
     /// The queues whose handlers made a doubtful request, each with the time of the latest one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     requests: BTreeMap<QueueName, Timestamp>,
-    /// The idempotency windows that still decide whether a channel's message is late.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    former_windows: FormerWindows,
 }
 
 impl SavedLosses {
@@ -230,7 +226,6 @@ pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLos
     cx.shared.alternate_losses.restore(saved.exchanges.clone());
     (cx.shared.failing.redriven).restore(saved.redriven.clone(), now);
     (cx.shared.failing.doubtful_requests.queues).restore(saved.requests.clone());
-    (cx.shared.channels.late.former_windows.lock()).clone_from(&saved.former_windows);
     cx.losses = RecentLosses {
         expiries: saved.expiries.clone(),
         missed: saved.missed.clone(),
@@ -257,7 +252,6 @@ pub(super) fn save(cx: &mut Context, now: Timestamp) -> SavedLosses {
         databases: losses.databases.clone(),
         late_puts: losses.late_puts.clone(),
         redriven: cx.shared.failing.redriven.snapshot(now),
-        former_windows: cx.shared.channels.late.former_windows.lock().clone(),
         requests: cx.shared.failing.doubtful_requests.queues.snapshot(),
     };
     losses.saved.clone()
@@ -274,7 +268,6 @@ pub(super) fn has_unsaved(cx: &Context) -> bool {
     let expiries = expiries_with_alarm(cx);
     let requests = cx.shared.failing.doubtful_requests.queues.snapshot();
     is_ahead(&queues, &saved.queues, |it| it.2)
-        || *cx.shared.channels.late.former_windows.lock() != saved.former_windows
         || is_ahead(&requests, &saved.requests, |it| *it)
         || cx.shared.failing.redriven.snapshot(cx.shared.now()) != saved.redriven
         || is_ahead(&exchanges, &saved.exchanges, |it| *it)

@@ -59,6 +59,7 @@ impl Manager {
         self.shared.removed_plugins.recover(recovered);
         (self.shared.failing.redriven).recover(recovered, self.shared.now());
         self.shared.recover_doubtful_requests()?;
+        self.shared.channels.windows.recover(recovered);
         self.shared.channels.late.recover(&*self.shared.store)?;
         self.shared.recover_expiring_plugins()?;
         notice_upgrade(&mut self.cx.catalog, recovered);

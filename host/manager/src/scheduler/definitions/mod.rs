@@ -9,7 +9,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::{Fault, ProcessDefinition, QueueDefinition};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::RecordKind;
+use oncue_core::unit_of_work::{RecordChange, RecordKind};
 
 use self::databases::grant_row;
 use self::queues::{prepare_queues, queue_rows};
@@ -68,6 +68,7 @@ impl Manager {
                 }
             }
         }
+        rows.extend(former_windows_row(&self.cx, &altered, now));
         if new.iter().any(|(name, _)| name.is_encoded()) {
             self.shared.mark_for_amqp();
         }
@@ -190,4 +191,21 @@ pub(super) fn set_trigger(
 
 fn invalid(what: String, faults: Vec<Fault>) -> ApiError {
     ApiError::with_faults(Code::InvalidDefinition, what, faults)
+}
+
+/// Records the idempotency windows that `altered` raises, and returns the row to commit with the
+/// definitions. If that commit fails, the recorded windows are the current ones, which is harmless.
+fn former_windows_row(
+    cx: &Context,
+    altered: &[(QueueName, QueueDefinition)],
+    now: Timestamp,
+) -> Option<RecordChange> {
+    let (windows, mut is_raised) = (&cx.shared.channels.windows, false);
+    for (name, definition) in altered {
+        if let Some(entry) = cx.catalog.queues.get(name) {
+            let old = entry.attributes.idempotency_window;
+            is_raised |= windows.change(name, old, definition.resolve().idempotency_window, now);
+        }
+    }
+    is_raised.then(|| windows.row()).flatten()
 }

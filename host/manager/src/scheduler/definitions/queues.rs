@@ -189,8 +189,6 @@ impl Manager {
                 queue_state.renew_if_kept(now);
                 let old = queue_state.attributes.load_full();
                 (self.shared.key_history).redefined(name, &old, &entry.attributes, now);
-                let (old, new) = (old.idempotency_window, entry.attributes.idempotency_window);
-                self.shared.channels.late.change_window(name, old, new, now);
                 queue_state.attributes.store(Arc::clone(&entry.attributes));
                 if self.shared.consumers.count(name) > 0 {
                     // Enabling `get` resumes subscriptions, and a new home ends them.

@@ -239,7 +239,10 @@ impl Manager {
                 (row.current, row.last) = (Some(mine), shipped);
             }
             MoveStep::Flush => return self.flush(queue, row, mine, now),
-            MoveStep::Keys(unit) => work = self.homes.with_doubts(queue, unit, was_repaired),
+            MoveStep::Keys(unit) => {
+                work = self.homes.with_doubts(queue, unit, was_repaired);
+                work.records.extend(self.shared.channels.windows.row());
+            }
             MoveStep::Open => {
                 row = row.opened();
                 home = ManagerName::new(&self.shared.name).ok();

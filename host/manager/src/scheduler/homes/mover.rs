@@ -408,10 +408,15 @@ impl Mover {
         }
         let carried = keys.into_iter();
         let carried = carried.map(|used| (used.id, CarriedKey::new(used, now)));
+        let windows = self.shared.queue_state(&self.queue).map(|state| {
+            let current = state.attributes.load().idempotency_window;
+            (self.shared.channels.windows).export(&self.queue, current, now)
+        });
         let cargo = Cargo {
             keys: carried.map(|(id, key)| (key, id)).collect(),
             has_consumers: self.has_consumers,
             scheduled_until,
+            windows,
             ..Cargo::default()
         };
         Ok((MoveStep::Keys(cargo), last))

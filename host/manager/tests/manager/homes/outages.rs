@@ -389,7 +389,6 @@ fn a_key_that_waited_for_most_of_its_window_raises_an_alarm() {
         net.pass_time(minutes * 60_000);
         // A longer window does not bring back the keys that have expired.
         net.at[B].define("r", &[("home", "b"), ("idempotency-window", "1h")]);
-        net.run(2);
         net.crash(B);
         net.cut = None;
         net.until(|net| net.at[B].depth("r") == 1);
@@ -399,5 +398,32 @@ fn a_key_that_waited_for_most_of_its_window_raises_an_alarm() {
         assert_eq!(net.at[B].alarm("keys-unchecked").is_some(), is_raised);
         net.pass_time(3_600_000);
         assert!(net.at[B].alarm("keys-unchecked").is_none());
+    }
+}
+
+#[test]
+fn a_move_carries_the_windows_under_which_keys_have_expired() {
+    for (windows, is_raised) in [
+        (["2m", "2m"], true),
+        (["2m", "10m"], true),
+        (["10m", "10m"], false),
+    ] {
+        let (mut net, sender) = (Net::new(), super::C);
+        net.at[A].define("q", &[("home", "a"), ("idempotency-window", windows[0])]);
+        net.cut = Some((sender, A));
+        net.at[sender].put_with("q", "m", super::keyed("k"));
+        net.pass_time(150_000);
+        net.at[A].define("q", &[("home", "a"), ("idempotency-window", windows[1])]);
+        net.order(A, to(B)).unwrap();
+        net.run(100);
+        net.crash(B);
+        net.cut = None;
+        net.until(|net| net.at[B].depth("q") == 1);
+        net.run(10);
+        assert_eq!(
+            net.at[B].alarm("keys-unchecked").is_some(),
+            is_raised,
+            "{windows:?}"
+        );
     }
 }
