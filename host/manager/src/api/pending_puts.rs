@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
 use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Adopted, IdempotencyKey, Put, UsedKey};
 use oncue_store::StoreError;
 
@@ -78,8 +79,10 @@ fn may_be_duplicate(shared: &ManagerState, queue: &QueueName, message: &Message)
     let reason = message.dead_letter.as_ref().map(|it| it.reason);
     let was_checked = reason == Some(DeadLetterReason::Undeliverable)
         && (message.header.put_by.as_ref()).is_some_and(|it| it.starts_with("channel/"));
-    window > 0
-        && (!was_checked || put_time < complete_since || shared.wall().since(put_time) >= window)
+    let (now, age) = (shared.now(), shared.wall().since(put_time));
+    let put_at = Timestamp(now.0.saturating_sub(age));
+    let is_late = shared.channels.windows.is_late(queue, window, put_at, now);
+    window > 0 && (!was_checked || put_time < complete_since || is_late)
 }
 
 pub(super) fn has_lost_key(record: &DeadLetter) -> bool {

@@ -90,7 +90,7 @@ fn a_redrive_needs_consent_if_the_queue_may_have_forgotten_a_key() {
     for cause in ["age", "restart", "window", "deletion"] {
         let mut net = with_refused_put(keyed("k"));
         match cause {
-            "age" => net.at[B].advance(600_000),
+            "age" => net.at[B].advance(301_000),
             "restart" => net.crash(B),
             "window" => {
                 net.at[B].define("r", &[("idempotency-window", "1h")]);
