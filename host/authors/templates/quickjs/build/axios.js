@@ -15,6 +15,11 @@ const SENDER = /\b(_?fetch)\((?=request\b|url, resolvedOptions\b)/g;
 const HELPERS = `
 function oncue$reader(resolvers, type) {
   return (response, config) => {
+    if (type === "arrayBuffer") return response.arrayBuffer().then((bytes) => Buffer.from(bytes));
+    if (type === "stream" && response.body) {
+      const transform = (chunk, controller) => controller.enqueue(Buffer.from(chunk));
+      return response.body.pipeThrough(new TransformStream({ transform }));
+    }
     const encoding = config.responseEncoding || "utf8";
     if (type !== "text" || /^utf-?8$/i.test(encoding)) return resolvers[type](response, config);
     return response.arrayBuffer().then((bytes) => Buffer.from(bytes).toString(encoding));

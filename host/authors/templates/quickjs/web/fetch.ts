@@ -122,8 +122,8 @@ async function fetch(input: unknown, options?: Options): Promise<Response> {
   }
 }
 
-// axios returns a Buffer in Node, but an ArrayBuffer here. Code that was written for Node would get
-// "[object ArrayBuffer]" from `data.toString("base64")`.
+// Some libraries return a Buffer in Node, but an ArrayBuffer here. Code that was written for Node
+// would get "[object ArrayBuffer]" from `data.toString("base64")`.
 Object.defineProperty(ArrayBuffer.prototype, "toString", {
   configurable: true,
   writable: true,
