@@ -84,6 +84,22 @@ fn recorded_http_needs_no_server_and_a_different_request_fails_the_case() {
 }
 
 #[test]
+fn a_response_whose_body_fails_is_replayed_with_its_status() {
+    let web = Web::start();
+    let origin = web.origin();
+    let case = Recorded::new("http-client", &[("http://127.0.0.1:8080", &origin)]);
+    case.input(&[&format!("{origin}/cut")]);
+    case.test(&["--record", "--bless"]).is(0, &[]);
+    assert_eq!(
+        case.cases.json("one/responses.json")["http"][0]["status"],
+        200
+    );
+    case.test(&[]).is(0, &[]);
+    let expected = case.cases.json("one/expected.json").to_string();
+    assert!(expected.contains("HttpProtocolError"), "{expected}");
+}
+
+#[test]
 fn an_abandoned_request_is_recorded_and_gets_no_response() {
     let web = Web::start();
     let origin = web.origin();

@@ -21,13 +21,15 @@ pub struct WholeResponse {
     pub headers: Vec<(String, Bytes)>,
     pub body: Bytes,
     pub trailers: Vec<(String, Bytes)>,
+    /// The error that ends the body, in the form of [`HttpOutcome::Failure`].
+    pub body_error: Option<String>,
 }
 
 /// The result of a request.
 #[derive(Clone, Debug)]
 pub enum HttpOutcome {
     Response(WholeResponse),
-    /// No complete response arrived. The text begins with the name of a `wasi:http` error code.
+    /// No response arrived. The text begins with the name of a `wasi:http` error code.
     Failure(String),
     /// The handler stopped waiting before a complete response arrived.
     Abandoned,

@@ -46,6 +46,9 @@ pub(super) struct HttpExchange {
     /// It may also be [`ABANDONED`].
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    /// The `wasi:http` error that occurs at the end of the response's body.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    body_error: Option<String>,
 }
 
 impl HttpExchange {
@@ -134,6 +137,10 @@ impl HttpExchange {
         for (name, value) in &response.trailers {
             add_property(&mut self.trailers, name, masked_field(name, value, masks));
         }
+        if response.body_error.is_some() {
+            self.body_error.clone_from(&response.body_error);
+            return;
+        }
         // A server may compress a body although the request did not ask for that.
         let headers = response
             .headers
@@ -176,7 +183,8 @@ impl Outside {
         let body = exchange.body.bytes(&self.folder)?;
         let mut headers = property_pairs(&exchange.headers)?;
         // A response with trailers is chunked, so it has no length.
-        if !exchange.headers.contains_key(CONTENT_LENGTH) && exchange.trailers.is_empty() {
+        let has_length = exchange.trailers.is_empty() && exchange.body_error.is_none();
+        if has_length && !exchange.headers.contains_key(CONTENT_LENGTH) {
             headers.push((CONTENT_LENGTH.to_owned(), body.len().to_string()));
         }
         let to_bytes = |pairs: Vec<(String, String)>| {
@@ -191,6 +199,7 @@ impl Outside {
             headers: to_bytes(headers),
             body,
             trailers: to_bytes(property_pairs(&exchange.trailers)?),
+            body_error: exchange.body_error.clone(),
         }))
     }
 }

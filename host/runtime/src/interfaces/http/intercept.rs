@@ -67,18 +67,26 @@ async fn send(
 ) -> Result<WholeResponse> {
     let (response, _driver) = client.send(request, times).await?;
     let (head, body) = response.into_parts();
-    let body = body.collect().await?;
+    // An incomplete body is discarded, because a truncated credential could not be redacted.
+    let body = body.collect().await;
+    let body_error = body.as_ref().err().map(errors::write);
+    let body = body.unwrap_or_default();
     Ok(WholeResponse {
         status: head.status.as_u16(),
         headers: pairs(&head.headers),
         trailers: body.trailers().map(pairs).unwrap_or_default(),
         body: body.to_bytes(),
+        body_error,
     })
 }
 
 fn response_of(whole: WholeResponse) -> http::Result<Response<WasiBody>> {
     let mut body = full(whole.body);
-    if !whole.trailers.is_empty() {
+    if let Some(text) = &whole.body_error {
+        body = body
+            .with_trailers(ready(Some(Err(errors::read(text)))))
+            .boxed_unsync();
+    } else if !whole.trailers.is_empty() {
         let trailers = ready(Some(Ok(header_map(&whole.trailers)?)));
         body = body.with_trailers(trailers).boxed_unsync();
     }
