@@ -30,7 +30,7 @@ const ABANDONED: &str = "abandoned";
 pub(super) struct HttpExchange {
     /// The method and the URL, separated by a space.
     request: String,
-    /// The request's body as text, or its digest.
+    /// The request's body as text, or the digests of its parts.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     request_body: Value,
     /// The response's status, which is 200 by default.
@@ -109,13 +109,21 @@ impl HttpExchange {
         mask_body: impl Fn(&str) -> String,
     ) -> Self {
         let url = without_ids(&mask_url(&without_default_port(&request.url)));
-        let text = std::str::from_utf8(&request.body).ok();
-        let text = text.map(|text| without_ids(&mask_body(text)));
-        let request_body = match text {
+        let text_of =
+            |bytes: &[u8]| Some(without_ids(&mask_body(std::str::from_utf8(bytes).ok()?)));
+        let digest_of = |bytes: &[u8]| {
+            let text = text_of(bytes);
+            format!(
+                "sha256:{}",
+                Digest::of(text.as_ref().map_or(bytes, String::as_bytes))
+            )
+        };
+        let request_body = match text_of(&request.body) {
             Some(text) if text.is_empty() => Value::Null,
             Some(text) if text.len() <= MAX_INLINE => text.into(),
-            Some(text) => format!("sha256:{}", Digest::of(text.as_bytes())).into(),
-            None => format!("sha256:{}", Digest::of(&request.body)).into(),
+            _ => Vec::from_iter(parts_of(&request.body).into_iter().map(digest_of))
+                .join(" ")
+                .into(),
         };
         Self {
             request: format!("{} {url}", request.method),
@@ -162,6 +170,31 @@ impl HttpExchange {
             self.headers.retain(|name, _| name != "content-encoding");
             self.body = InputBody::of(&masked);
         }
+    }
+}
+
+/// Splits a multipart body at its boundary, which is random and must not affect a digest. Any other
+/// body is one part.
+fn parts_of(body: &[u8]) -> Vec<&[u8]> {
+    let mut lines = body.split_inclusive(|byte| *byte == b'\n');
+    let first = lines.next().unwrap_or_default();
+    let Some(boundary) = first
+        .strip_suffix(b"\r\n")
+        .filter(|it| it.starts_with(b"--"))
+    else {
+        return vec![body];
+    };
+    let (mut parts, mut start, mut end) = (Vec::new(), first.len(), first.len());
+    for line in lines {
+        if line.starts_with(boundary) {
+            parts.push(&body[start..end]);
+            start = end + boundary.len();
+        }
+        end += line.len();
+    }
+    match body[start..].trim_ascii_end() {
+        b"--" => parts,
+        _ => vec![body],
     }
 }
 

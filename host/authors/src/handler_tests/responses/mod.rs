@@ -155,6 +155,26 @@ mod tests {
     }
 
     #[test]
+    fn a_binary_upload_is_compared_without_its_boundary_and_random_parts() {
+        let upload = |random: &str, amount: u32| {
+            let line = format!("--{random}\r\n\r\n");
+            let fields = format!("{line}{amount}\r\n{line}{random}\r\n{line}");
+            let end = format!("\r\n--{random}--\r\n");
+            let body = [fields.as_bytes(), &[0xff], end.as_bytes()].concat().into();
+            WholeRequest { body, ..request() }
+        };
+        let recorder = outside(Mode::Record, Responses::default());
+        recorder.record_request(&upload("a", 5));
+        let second = outside(Mode::Loosen, recorder.responses());
+        second.answer(&upload("b", 5));
+        for amount in [5, 9999] {
+            let player = outside(Mode::Play, second.responses());
+            player.answer(&upload("c", amount));
+            assert_eq!(player.problems().is_empty(), amount == 5);
+        }
+    }
+
+    #[test]
     fn the_check_of_a_new_recording_does_not_advise_recording_again() {
         for (mode, advises_it) in [(Mode::Play, true), (Mode::Loosen, false)] {
             let player = outside(mode, Responses::default());
