@@ -86,13 +86,13 @@ impl Kit {
         .unwrap();
         let grants = format!("[process.grants]\nput = ['kit.out']\nhttp = ['{origin}']");
         fs::write(file("kit.toml"), grants + "\n[queue.kit]").unwrap();
-        for mode in ["--record", "--bless"] {
+        for mode in [&["--record", "--bless"][..], &[]] {
             let mut test = self.project.test(folder.path());
-            test.args([mode, "--faults", "none", "--manifest"]);
+            test.args(mode).args(["--faults", "none", "--manifest"]);
             let output = test.arg(file("kit.toml")).output().unwrap();
             assert!(output.status.success(), "{output:?}");
             let expected = fs::read_to_string(file("expected.json")).unwrap();
-            assert!(expected.contains("200 hello"), "{mode}: {expected}");
+            assert!(expected.contains("200 hello"), "{mode:?}: {expected}");
         }
         assert_eq!(web.requests().len(), 1);
     }
