@@ -239,10 +239,7 @@ impl Manager {
                 (row.current, row.last) = (Some(mine), shipped);
             }
             MoveStep::Flush => return self.flush(queue, row, mine, now),
-            MoveStep::Keys(unit) => {
-                work = self.homes.with_doubts(queue, unit, was_repaired);
-                work.records.extend(self.shared.channels.windows.row());
-            }
+            MoveStep::Keys(unit) => work = self.keys_to_commit(queue, unit, was_repaired),
             MoveStep::Open => {
                 row = row.opened();
                 home = ManagerName::new(&self.shared.name).ok();
@@ -250,6 +247,13 @@ impl Manager {
         }
         let staged = self.stage_move(queue, row, home, now);
         with_work(staged, queue, *work).then(|_, _| Ok(answer))
+    }
+
+    /// Completes the commit that stores a page of an arriving queue's idempotency keys.
+    fn keys_to_commit(&self, queue: &QueueName, keys: Box<Unit>, was_repaired: bool) -> Box<Unit> {
+        let mut unit = self.homes.with_doubts(queue, keys, was_repaired);
+        unit.records.extend(self.shared.channels.windows.row());
+        unit
     }
 
     /// Returns the response to a step of a move that is not in progress here.
