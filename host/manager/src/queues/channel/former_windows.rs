@@ -1,8 +1,9 @@
-//! Remembers the shorter idempotency windows that queues used to have, here or at a former home.
+//! Remembers the idempotency windows that queues used to have, here or at a former home.
 //! A longer window does not extend the keys that a queue already has.
 
 use std::collections::BTreeMap;
 
+use oncue_core::definition::limits::MAX_WINDOW;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
@@ -52,11 +53,12 @@ impl FormerWindows {
         new: Millis,
         now: Timestamp,
     ) -> bool {
-        let is_raised = 0 < old && old < new;
-        if is_raised {
+        // A decrease counts too, because the old keys can outlast a later increase.
+        let is_changed = old > 0 && old != new;
+        if is_changed {
             self.insert(queue, old, now.after(old));
         }
-        is_raised
+        is_changed
     }
 
     fn insert(&self, queue: &QueueName, window: Millis, until: Timestamp) {
@@ -92,7 +94,7 @@ impl FormerWindows {
         self.change(queue, theirs.current, own, now);
         if let Some((window, until)) = theirs.former {
             let (left, passed) = (until.since(theirs.now), theirs.now.since(until));
-            let until = now.after(left.min(own)).0.saturating_sub(passed);
+            let until = now.after(left.min(MAX_WINDOW)).0.saturating_sub(passed);
             self.insert(queue, window, Timestamp(until));
         }
     }

@@ -193,19 +193,19 @@ fn invalid(what: String, faults: Vec<Fault>) -> ApiError {
     ApiError::with_faults(Code::InvalidDefinition, what, faults)
 }
 
-/// Records the idempotency windows that `altered` raises, and returns the row to commit with the
+/// Records the idempotency windows that `altered` changes, and returns the row to commit with the
 /// definitions. If that commit fails, the recorded windows are the current ones, which is harmless.
 fn former_windows_row(
     cx: &Context,
     altered: &[(QueueName, QueueDefinition)],
     now: Timestamp,
 ) -> Option<RecordChange> {
-    let (windows, mut is_raised) = (&cx.shared.channels.windows, false);
+    let (windows, mut is_changed) = (&cx.shared.channels.windows, false);
     for (name, definition) in altered {
         if let Some(entry) = cx.catalog.queues.get(name) {
             let old = entry.attributes.idempotency_window;
-            is_raised |= windows.change(name, old, definition.resolve().idempotency_window, now);
+            is_changed |= windows.change(name, old, definition.resolve().idempotency_window, now);
         }
     }
-    is_raised.then(|| windows.row()).flatten()
+    is_changed.then(|| windows.row()).flatten()
 }

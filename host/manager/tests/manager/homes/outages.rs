@@ -427,3 +427,22 @@ fn a_move_carries_the_windows_under_which_keys_have_expired() {
         );
     }
 }
+
+#[test]
+fn a_window_that_is_lowered_and_then_raised_still_applies_to_its_keys() {
+    for lowest in ["0s", "1s"] {
+        let mut net = Net::new();
+        net.define("r", &[("home", "b")]);
+        for window in [lowest, "1h"] {
+            net.at[B].define("r", &[("home", "b"), ("idempotency-window", window)]);
+        }
+        net.cut = Some((A, B));
+        net.pass_time(60_000);
+        net.at[A].put_with("r", "m", super::keyed("k"));
+        net.pass_time(600_000);
+        net.cut = None;
+        net.until(|net| net.at[B].depth("r") == 1);
+        net.run(10);
+        assert!(net.at[B].alarm("keys-unchecked").is_some(), "{lowest}");
+    }
+}
