@@ -8,14 +8,17 @@ const MAX_AGE: Millis = 3_600_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReceiverClock {
-    /// The time in the receiver's last response, and the local time when that response arrived.
+    /// The receiver's estimated time and the local time when the last response arrived.
     reading: Option<(Timestamp, Timestamp)>,
 }
 
 impl ReceiverClock {
-    /// Records the time in a response. A receiver of an earlier release sends none.
-    pub(crate) fn record(&mut self, theirs: Option<Timestamp>, now: Timestamp) {
-        self.reading = theirs.map(|theirs| (theirs, now));
+    /// Records the time in the response to a request made at `asked`. A receiver of an earlier
+    /// release sends none.
+    pub(crate) fn record(&mut self, theirs: Option<Timestamp>, asked: Timestamp, now: Timestamp) {
+        // A delayed response only bounds the receiver's time, so keep an estimate that fits it.
+        let known = self.estimate(now).unwrap_or_default();
+        self.reading = theirs.map(|it| (known.clamp(it, it.after(now.since(asked))), now));
     }
 
     /// Returns whether the sender needs a new reading before it sends a batch.
@@ -24,9 +27,25 @@ impl ReceiverClock {
             .is_some_and(|(_, own)| now.since(own) > MAX_AGE)
     }
 
-    /// Returns the receiver's current time, less the time that its last response took to arrive.
+    /// Returns the receiver's current time, to within the last request's round trip.
     pub(crate) fn estimate(&self, now: Timestamp) -> Option<Timestamp> {
         self.reading
             .map(|(theirs, own)| theirs.after(now.since(own)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delayed_response_keeps_the_estimate_and_a_prompt_one_corrects_it() {
+        let mut clock = ReceiverClock::default();
+        for (theirs, asked, now, expected) in
+            [(500, 0, 0, 500), (510, 10, 90, 590), (200, 100, 100, 200)]
+        {
+            clock.record(Some(Timestamp(theirs)), Timestamp(asked), Timestamp(now));
+            assert_eq!(clock.estimate(Timestamp(now)), Some(Timestamp(expected)));
+        }
     }
 }

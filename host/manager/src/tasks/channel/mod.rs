@@ -257,6 +257,7 @@ impl<'a> Sender<'a> {
         let uses_amqp = transfer.uses_amqp();
         drop(transfer);
         let limit = attributes.timeout + request.len() as u64 / MIN_BYTES_PER_SECOND * 1_000;
+        let asked = shared.now();
         let reply = link.send(to, &attributes, request);
         let timed_out = || unanswered(format!("no answer within {}", format_millis(limit)));
         let answer = shared.clock.timeout(Duration::from_millis(limit), reply);
@@ -269,7 +270,8 @@ impl<'a> Sender<'a> {
             .map_err(|error| unanswered(format!("the response cannot be decoded: {error}")))?;
         if let TransferAnswer::Stands(theirs) = &mut answer {
             let (time, now) = (theirs.time.take(), shared.now());
-            self.channel.status.lock().receiver_clock.record(time, now);
+            let mut status = self.channel.status.lock();
+            status.receiver_clock.record(time, asked, now);
         }
         Ok(answer)
     }
