@@ -74,6 +74,15 @@ pub fn defer_expiry(put: &mut Put) {
     }
 }
 
+/// Replaces the time to live that [`defer_expiry`] postponed, if there is one.
+pub fn replace_ttl(header: &mut Header, ttl: Millis) {
+    let Some(start) = start(header) else { return };
+    let mut parts = header.properties[start..].iter_mut();
+    if let Some((_, value)) = parts.find(|(name, _)| name == TTL) {
+        *value = ttl.to_string();
+    }
+}
+
 /// Adds the put's idempotency key to the message's properties, so that the receiving queue manager
 /// can also detect duplicate puts.
 pub fn enclose_key(put: &mut Put) {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use oncue_core::canary::canary;
+use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
@@ -269,6 +270,10 @@ impl<'a> Arrivals<'a> {
         self.take_room(&route, put)?;
         put.header.hop_count += u8::from(is_relayed);
         route.address(put);
+        if let Some(ttl) = carried.ttl {
+            // A relay must not add the message's age to its time to live.
+            envelope::replace_ttl(&mut put.header, ttl);
+        }
         self.start_window(put, &route);
         Ok(())
     }

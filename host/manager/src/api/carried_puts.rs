@@ -50,7 +50,7 @@ impl ChannelSender<'_> {
         let mut put = put::build(request, &QueueAttributes::default(), now, id, Some(by))?;
         crate::queues::lost_marks::accept_flag(&carried.properties, &mut put.header);
         put.header.put_time = Timestamp(now.0.saturating_sub(carried.age));
-        // A relay measures the time to live from the put time, but an idempotency key must be
+        // A deferred time to live starts on arrival, but an idempotency key must be
         // checked against the time of the original put.
         if carried.ttl.is_some() && carried.key.is_none() {
             put.header.put_time = now;

@@ -1,7 +1,9 @@
 //! The whole life of the alarms for channels and moves, as seen at manager A.
 
+use oncue_core::amqp::{Properties, Publication};
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_manager::api::{ForwardKind, ForwardReporter};
+use oncue_manager::contract::amqp::options_of;
 use oncue_manager::contract::channel::ResetChoice;
 use oncue_manager::contract::home::MoveOrder;
 use oncue_manager::contract::status::VisibleQueues;
@@ -408,7 +410,7 @@ fn a_move_carries_the_windows_under_which_keys_have_expired() {
         (["2m", "10m"], true),
         (["10m", "10m"], false),
     ] {
-        let (mut net, sender) = (Net::new(), super::C);
+        let (mut net, sender) = (Net::new(), C);
         net.at[A].define("q", &[("home", "a"), ("idempotency-window", windows[0])]);
         net.cut = Some((sender, A));
         net.at[sender].put_with("q", "m", super::keyed("k"));
@@ -445,4 +447,25 @@ fn a_window_that_is_lowered_and_then_raised_still_applies_to_its_keys() {
         net.run(10);
         assert!(net.at[B].alarm("keys-unchecked").is_some(), "{lowest}");
     }
+}
+
+#[test]
+fn a_relay_does_not_add_an_outage_to_the_expiration_of_a_keyed_message() {
+    let mut net = Net::new();
+    for (site, home) in [(A, "b"), (B, "c"), (C, "c")] {
+        net.at[site].define("r", &[("home", home)]);
+    }
+    let properties = Properties {
+        expiration: Some(b"30000"),
+        ..Properties::default()
+    };
+    let mut options = options_of(Publication::new("", "r", &properties.encode()).unwrap()).unwrap();
+    options.idempotency_key = Some("k".to_owned());
+    net.cut = Some((A, B));
+    net.at[A].put_with("r", "m", options);
+    net.pass_time(200_000);
+    net.cut = None;
+    net.until(|net| net.at[C].depth("r") == 1);
+    net.pass_time(60_000);
+    assert_eq!(net.at[C].depth("r"), 0);
 }
