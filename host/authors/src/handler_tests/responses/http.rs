@@ -121,9 +121,10 @@ impl HttpExchange {
         let request_body = match text_of(&request.body) {
             Some(text) if text.is_empty() => Value::Null,
             Some(text) if text.len() <= MAX_INLINE => text.into(),
-            _ => Vec::from_iter(parts_of(&request.body).into_iter().map(digest_of))
-                .join(" ")
-                .into(),
+            _ => match &parts_of(&request.body)[..] {
+                [whole] => digest_of(whole).into(),
+                parts => parts.iter().copied().map(digest_of).collect(),
+            },
         };
         Self {
             request: format!("{} {url}", request.method),
