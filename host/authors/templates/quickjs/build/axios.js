@@ -15,10 +15,14 @@ const SENDER = /\b(_?fetch)\((?=request\b|url, resolvedOptions\b)/g;
 const HELPERS = `
 function oncue$reader(resolvers, type) {
   return (response, config) => {
-    if (type === "arrayBuffer") return response.arrayBuffer().then((bytes) => Buffer.from(bytes));
-    if (type === "stream" && response.body) {
+    // Node uses the first adapter that it supports, and that for fetch returns no Buffers.
+    const adapter = [config.adapter ?? "http"].flat().find((it) => it !== "xhr");
+    const wantsBuffers = !/^fetch$/i.test(adapter);
+    if (wantsBuffers && type === "arrayBuffer") return response.arrayBuffer().then(Buffer.from);
+    if (wantsBuffers && type === "stream") {
       const transform = (chunk, controller) => controller.enqueue(Buffer.from(chunk));
-      return response.body.pipeThrough(new TransformStream({ transform }));
+      const body = response.body ?? new Blob([]).stream();
+      return body.pipeThrough(new TransformStream({ transform }));
     }
     const encoding = config.responseEncoding || "utf8";
     if (type !== "text" || /^utf-?8$/i.test(encoding)) return resolvers[type](response, config);
