@@ -73,6 +73,12 @@ type Entry = [name: string, value: string | File];
 
 function entry(name: string, value: unknown, fileName?: string): Entry {
   if (!(value instanceof Blob)) {
+    // This class also replaces the package form-data, which would send the bytes of such a value.
+    const isBinary = ArrayBuffer.isView(value) || value instanceof ArrayBuffer;
+    if (isBinary || Symbol.asyncIterator in Object(value)) {
+      const fix = isBinary ? "new Blob([value])" : "await new Response(value).blob()";
+      throw new TypeError(`the form value "${name}" must be text or a Blob; pass ${fix}`);
+    }
     if (fileName === undefined) return [String(name), String(value)];
     throw new TypeError("a form value with a file name must be a Blob; pass new Blob([value])");
   }

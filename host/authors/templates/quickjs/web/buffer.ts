@@ -119,4 +119,20 @@ for (const name of Object.keys(prototype)) {
   Reflect.set(prototype, name, verb === "read" ? readNumber : writeNumber);
 }
 
+// Some libraries return a Buffer in Node, but another type here. Code that was written for Node
+// would get "[object ArrayBuffer]" or a list of numbers from `data.toString("base64")`.
+for (const type of [ArrayBuffer, Uint8Array]) {
+  const original = type.prototype.toString;
+  Object.defineProperty(type.prototype, "toString", {
+    configurable: true,
+    writable: true,
+    value(this: unknown, encoding?: unknown): string {
+      if (typeof encoding !== "string") return original.call(this);
+      throw new TypeError(
+        `this ${type.name} is not a Buffer; use Buffer.from(data).toString("${encoding}")`,
+      );
+    },
+  });
+}
+
 Object.assign(globalThis, { Buffer });

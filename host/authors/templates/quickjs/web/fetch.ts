@@ -122,17 +122,4 @@ async function fetch(input: unknown, options?: Options): Promise<Response> {
   }
 }
 
-// Some libraries return a Buffer in Node, but an ArrayBuffer here. Code that was written for Node
-// would get "[object ArrayBuffer]" from `data.toString("base64")`.
-Object.defineProperty(ArrayBuffer.prototype, "toString", {
-  configurable: true,
-  writable: true,
-  value(this: ArrayBuffer, encoding?: unknown): string {
-    if (typeof encoding !== "string") return Object.prototype.toString.call(this);
-    throw new TypeError(
-      `an ArrayBuffer is not a Buffer; use Buffer.from(data).toString("${encoding}")`,
-    );
-  },
-});
-
 Object.assign(globalThis, { fetch });
