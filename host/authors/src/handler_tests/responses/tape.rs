@@ -14,6 +14,9 @@ use super::RESPONSES;
 /// Matches any text in a recorded request, or any value if it is the whole value.
 const ANY: &str = "{{any}}";
 
+/// Matches one word in a recorded request, and so cannot hide an added field.
+const WORD: &str = "{{word}}";
+
 /// The key under which a JSON parameter of an SQL statement stores its text.
 const JSON: &str = "json";
 
@@ -297,8 +300,13 @@ fn loosen(recorded: &Value, actual: &Value) -> Value {
 fn loosen_text(recorded: &str, actual: &str) -> String {
     let (old, new) = (words(recorded), words(actual));
     let pairs = || old.iter().zip(&new);
-    if old.len() == new.len() && !recorded.contains(ANY) {
-        let kept = pairs().map(|(old, new)| if old == new { *old } else { ANY });
+    if old.len() == new.len() && !recorded.contains(ANY) && !recorded.contains(WORD) {
+        let is_whole = old.len() == 1;
+        let kept = pairs().map(|(old, new)| match old == new {
+            true => *old,
+            false if !is_whole && old.starts_with(in_word) && new.starts_with(in_word) => WORD,
+            false => ANY,
+        });
         return kept.collect();
     }
     let head = pairs().take_while(|(old, new)| old == new).count();
@@ -309,10 +317,13 @@ fn loosen_text(recorded: &str, actual: &str) -> String {
         .concat()
 }
 
+fn in_word(character: char) -> bool {
+    character.is_alphanumeric() || "-_.:+/%".contains(character)
+}
+
 /// Splits text into words and the punctuation between them. An id, a timestamp or a Base64 value is
 /// one word.
 fn words(text: &str) -> Vec<&str> {
-    let in_word = |it: char| it.is_alphanumeric() || "-_.:+/%".contains(it);
     let mut words = Vec::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
@@ -342,15 +353,30 @@ fn matches(recorded: &Value, actual: &Value) -> bool {
 
 fn matches_text(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once(ANY) else {
-        return pattern == text;
+        return strip_pattern(pattern, text) == Some("");
     };
     let (middle, last) = rest.rsplit_once(ANY).unwrap_or(("", rest));
-    let inner = text.strip_prefix(first);
-    let inner = inner.and_then(|text| text.strip_suffix(last));
-    let mut parts = middle.split(ANY);
-    let left = inner
-        .and_then(|inner| parts.try_fold(inner, |text, part| text.split_once(part).map(|it| it.1)));
-    left.is_some()
+    let mut left = strip_pattern(first, text);
+    for part in middle.split(ANY) {
+        left = left.and_then(|text| suffixes(text).find_map(|it| strip_pattern(part, it)));
+    }
+    left.is_some_and(|text| suffixes(text).any(|it| strip_pattern(last, it) == Some("")))
+}
+
+fn suffixes(text: &str) -> impl Iterator<Item = &str> {
+    (0..=text.len()).filter_map(|start| text.get(start..))
+}
+
+/// Removes the start of `text` if it matches `pattern`, whose only placeholder is [`WORD`].
+fn strip_pattern<'a>(pattern: &str, text: &'a str) -> Option<&'a str> {
+    let (mut pattern, mut text) = (pattern, text);
+    while let Some(next) = pattern.chars().next() {
+        (pattern, text) = match pattern.strip_prefix(WORD) {
+            Some(rest) if text.starts_with(in_word) => (rest, text.trim_start_matches(in_word)),
+            _ => (&pattern[next.len_utf8()..], text.strip_prefix(next)?),
+        };
+    }
+    Some(text)
 }
 
 #[cfg(test)]
@@ -360,11 +386,11 @@ mod tests {
     #[test]
     fn only_what_varies_between_two_runs_becomes_a_wildcard() {
         for (first, second, pattern) in [
-            ("id=a-1&cents=5", "id=b-2&cents=5", "id={{any}}&cents=5"),
+            ("id=a-1&cents=5", "id=b-2&cents=5", "id={{word}}&cents=5"),
             (
                 r#"["x",5,"y"]"#,
                 r#"["p",5,"q"]"#,
-                r#"["{{any}}",5,"{{any}}"]"#,
+                r#"["{{word}}",5,"{{word}}"]"#,
             ),
             ("5 a b end", "5 c end", "5 {{any}} end"),
             ("a", "b", "{{any}}"),
@@ -390,6 +416,10 @@ mod tests {
         for (pattern, text, is_match) in [
             ("a", "a", true),
             ("a", "ab", false),
+            ("id={{word}}&n=5", "id=a&refund=1&n=5", false),
+            ("id={{word}}&n=5", "id=&n=5", false),
+            ("{{word}}", "{{word}}", true),
+            ("{{any}}&id={{word}}!", "é&id=1&id=2!", true),
             ("a{{any}}", "a", true),
             ("a{{any}}a", "a", false),
             ("t={{any}}&u={{any}}!", "t=1&u=2!", true),
