@@ -139,7 +139,7 @@ fn a_recording_has_no_credentials_and_plays_without_them() {
     case.input(&requests(SECRET).each_ref().map(String::as_str));
     let record = ["--case", &case.path("one"), "--record", "--bless"];
     case.oncue("test", &record, &[("ONCUE_SECRET_KEY", SECRET)])
-        .is(0, &[]);
+        .is(0, &["differ from the live results"]);
     let saved = ["one/responses.json", "one/expected.json"].map(|it| case.cases.json(it));
     let saved = json!(saved).to_string();
     for credential in [SECRET, "hunter2", "0ken"] {

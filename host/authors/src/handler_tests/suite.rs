@@ -174,7 +174,7 @@ fn run_case(
         remarks: Vec::new(),
         wrong: Vec::new(),
     };
-    let (mut job, seen) = match first_run(bench, case, args.record)? {
+    let (mut job, seen) = match first_run(bench, case, args.record, warnings)? {
         Ok(run) => run,
         Err(faults) => {
             plain.wrong = faults;
@@ -258,6 +258,7 @@ fn first_run(
     bench: &Bench,
     case: &Case,
     record: bool,
+    warnings: &mut Vec<String>,
 ) -> Result<Result<(Job, Observed), Vec<String>>, Failure> {
     let mut job = match Job::new(&case.input, &case.folder, &bench.plugin, TEST_TIME) {
         Ok(job) => job,
@@ -270,6 +271,7 @@ fn first_run(
     if bench.live.is_some() {
         job.sources.sql = Mode::Record;
     }
+    let mut live = None;
     loop {
         let running = bench.run(&mut job, InjectedFault::None)?;
         let (seen, problems) = (running.observe()?, running.outside.problems());
@@ -287,8 +289,17 @@ fn first_run(
             if record {
                 case::write_responses(&case.folder, &job.sources.recorded)?;
             }
+            if live.is_some_and(|live| !differences(&live, &seen.expected()).is_empty()) {
+                warnings.push(
+                    "the results with the recorded responses differ from the live results. A \
+                     recording has no delays and no credentials, so a race or a redacted value can \
+                     cause this, as can random output; review expected.json"
+                        .to_owned(),
+                );
+            }
             return Ok(Ok((job, seen)));
         }
+        live = record.then(|| seen.expected());
     }
 }
 
