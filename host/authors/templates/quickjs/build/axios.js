@@ -2,9 +2,9 @@
 // Adapts axios. A handler uses its adapter for `fetch`, which ignores the options that only its
 // adapter for Node implements. This module makes each of them work or fail.
 
-/** The files that contain the adapter for `fetch`. */
+/** The files that contain the adapter for `fetch` or convert a request's data. */
 export const AXIOS =
-  /[\\/]axios[\\/](lib[\\/]adapters[\\/]fetch|dist[\\/](browser|esm)[\\/]axios)\.c?js$/;
+  /[\\/]axios[\\/](lib.(adapters.fetch|defaults.index)|dist.(browser|esm).axios)\.c?js$/;
 
 /** The expression with which the adapter selects the function that reads a response. */
 const READER = /\bresolvers\[([\w$]+\.findKey\(resolvers, responseType\) \|\| 'text')\]/;
@@ -60,6 +60,11 @@ function oncue$sender(send, config) {
   return (input, options) => send(input, { ...options, oncueHooks });
 }
 
+// axios would send all the memory behind a view, which can include other data.
+function oncue$bytes({ buffer, byteOffset, byteLength }) {
+  return buffer.slice(byteOffset, byteOffset + byteLength);
+}
+
 function oncue$timeout(error, config) {
   if (error.code !== "ETIMEDOUT") return error;
   if (config.timeoutErrorMessage) error.message = config.timeoutErrorMessage;
@@ -71,5 +76,6 @@ function oncue$timeout(error, config) {
 export const adaptAxios = (source) =>
   source
     .replace(READER, "oncue$$reader(resolvers, $1)")
+    .replace("return data.buffer;", "return oncue$$bytes(data);")
     .replace(SENDER, "oncue$$sender($1, config)(")
     .replace("throw canceledError;", "throw oncue$$timeout(canceledError, config);") + HELPERS;

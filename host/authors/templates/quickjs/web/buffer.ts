@@ -63,6 +63,16 @@ prototype.toString = function (encoding?: string, start = 0, end = Infinity): st
 };
 Object.assign(prototype, { slice: prototype.subarray, toLocaleString: prototype.toString });
 
+// Without these undocumented methods, protobufjs returns views of a shared pool instead of Buffers.
+Object.assign(prototype, {
+  utf8Write(this: Buffer, text: string, offset = 0, length = Infinity): number {
+    return this.write(text, offset, Math.min(length, this.length));
+  },
+  utf8Slice(this: Buffer, start = 0, end?: number): string {
+    return this.toString("utf8", start, checked(end ?? this.length, this.length));
+  },
+});
+
 prototype.copy = function (target: Uint8Array, ...bounds: (number | undefined)[]): number {
   const [at, start, end] = [0, 0, this.length].map((it, n) => Math.floor(bounds[n] ?? it) || 0);
   for (const bound of [at, end]) checked(bound, 2 ** 32 - 1);
