@@ -82,6 +82,9 @@ function entry(name: string, value: unknown, fileName?: string): Entry {
     if (fileName === undefined) return [String(name), String(value)];
     throw new TypeError("a form value with a file name must be a Blob; pass new Blob([value])");
   }
+  if (fileName && typeof fileName === "object") {
+    throw new TypeError("a form value takes no options; pass new File([value], name, { type })");
+  }
   if (value instanceof File && fileName === undefined) return [String(name), value];
   return [String(name), new File([value], fileName ?? "blob", value)];
 }
