@@ -216,7 +216,7 @@ impl Outside {
         }
         let body = exchange.body.bytes(&self.folder)?;
         let mut headers = property_pairs(&exchange.headers)?;
-        // A response with trailers is chunked, so it has no length.
+        // A response with trailers is chunked, and the full length of a failed body is unknown.
         let has_length = exchange.trailers.is_empty() && exchange.body_error.is_none();
         if has_length && !exchange.headers.contains_key(CONTENT_LENGTH) {
             headers.push((CONTENT_LENGTH.to_owned(), body.len().to_string()));

@@ -1,4 +1,4 @@
-//! Remembers the idempotency windows that queues used to have, here or at a former home.
+//! Remembers each queue's former idempotency windows, including those at a former home.
 //! A longer window does not extend the keys that a queue already has.
 
 use std::collections::BTreeMap;
