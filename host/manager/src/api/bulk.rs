@@ -18,6 +18,7 @@ use super::dead_letters::group_of;
 use super::handle::{Handle, Messages};
 use super::messages::{ClaimedMessages, is_in_flight};
 use super::pending_puts::{RedrivenKeys, pending_key};
+use super::scan::Scan;
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::contract::original_put::FirstId;
@@ -29,10 +30,6 @@ use crate::tasks::request_marks::deletion_if_marked;
 
 /// The number of messages per unit of work in a bulk operation.
 pub(super) const BULK_PAGE: usize = 250;
-
-/// The maximum number of pages in one scan of a queue, which may grow during the scan. This allows
-/// ten million messages.
-pub(super) const MAX_BULK_PAGES: usize = 40_000;
 
 impl Handle {
     /// Returns the period from the monotonic time `began` until now, converted to wall-clock time
@@ -329,9 +326,8 @@ impl Clear<'_> {
     async fn remove_browsed(&mut self) -> Result<u64, ApiError> {
         let (before, end) = (self.removed, self.end);
         self.damaged = 0;
-        let mut cursor = None;
-        for _ in 0..MAX_BULK_PAGES {
-            let mut page = self.handle.bulk_page(self.queue, cursor)?;
+        let mut scan = Scan::new(self.handle, self.queue);
+        while let Some(mut page) = scan.next_page().await? {
             self.damaged += page.damaged;
             let meanwhile = self.handle.wall_period_since(self.began);
             page.messages.retain(|Browsed { message, state, .. }| {
@@ -343,11 +339,6 @@ impl Clear<'_> {
             let removals = page.messages.iter().map(|it| (it, Disposition::Remove));
             let busy = &mut BTreeSet::new();
             self.removed += self.handle.settle_page(self.queue, removals, busy).await?;
-            cursor = page.next;
-            if cursor.is_none() {
-                break;
-            }
-            self.handle.give_way().await?;
         }
         Ok(self.removed - before)
     }

@@ -51,6 +51,7 @@ mod repeats;
 mod resend;
 mod retry;
 mod salvage;
+mod scan;
 mod search;
 mod state;
 mod targets;

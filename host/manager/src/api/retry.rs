@@ -7,8 +7,9 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Wait};
 use oncue_store::{Browsed, MessageState};
 
-use super::bulk::{MAX_BULK_PAGES, check_none_damaged, interrupted};
+use super::bulk::{check_none_damaged, interrupted};
 use super::handle::Messages;
+use super::scan::Scan;
 use crate::contract::error::ApiError;
 use crate::contract::failures::LastFailure;
 
@@ -42,9 +43,9 @@ impl Messages<'_> {
     }
 
     async fn retry_pages(self, queue: &QueueName, retried: &mut u64) -> Result<(), ApiError> {
-        let (mut cursor, mut damaged) = (None, 0);
-        for _ in 0..MAX_BULK_PAGES {
-            let page = self.handle.bulk_page(queue, cursor)?;
+        let mut damaged = 0;
+        let mut scan = Scan::new(self.handle, queue);
+        while let Some(page) = scan.next_page().await? {
             damaged += page.damaged;
             let is_retry =
                 |it: &&Browsed| matches!(it.state, MessageState::Waiting(Wait::Retry, _));
@@ -53,11 +54,6 @@ impl Messages<'_> {
                 Vec::from_iter(waiting.map(|it| (it, Disposition::Requeue(it.message.attempts))));
             let (ready, busy) = (ready.into_iter(), &mut BTreeSet::new());
             *retried += self.handle.settle_page(queue, ready, busy).await?;
-            cursor = page.next;
-            if cursor.is_none() {
-                break;
-            }
-            self.handle.give_way().await?;
         }
         check_none_damaged(queue, damaged)
     }

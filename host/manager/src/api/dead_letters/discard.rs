@@ -9,9 +9,9 @@ use oncue_core::unit_of_work::Disposition;
 
 use super::selection::{MessageGroup, Selection, group_of};
 use super::{DeadLetterFilter, DeadLettersDone, Listing};
-use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
 use crate::api::pending_puts::{Retry, retry_of};
+use crate::api::scan::Scan;
 use crate::contract::error::ApiError;
 
 impl DeadLetters<'_> {
@@ -63,9 +63,9 @@ impl DeadLetters<'_> {
         if newest_kept.is_empty() {
             return Ok(());
         }
-        let (mut duplicates, mut cursor) = (Vec::new(), None);
-        for _ in 0..MAX_BULK_PAGES {
-            let page = self.handle.bulk_page(queue, cursor)?;
+        let mut duplicates = Vec::new();
+        let mut scan = Scan::new(self.handle, queue);
+        while let Some(page) = scan.next_page().await? {
             for message in page.messages.iter().map(|it| &it.message) {
                 if let Some(record) = message.dead_letter.as_deref()
                     && let Some(group) = group_of(message, record)
@@ -79,11 +79,6 @@ impl DeadLetters<'_> {
                     }
                 }
             }
-            cursor = page.next;
-            if cursor.is_none() {
-                break;
-            }
-            self.handle.give_way().await?;
         }
         duplicates.retain(|(id, group, _)| newest_kept[group] > Some(id.sequence));
         let Some(id) = self.first_with_waiting_retry(duplicates).await? else {
@@ -117,9 +112,8 @@ impl DeadLetters<'_> {
         let mut queues = BTreeSet::from_iter(oldest.keys().map(|it| it.0.clone()));
         queues.retain(|it| self.shared.depth(it) > 0);
         for queue in queues {
-            let mut cursor = None;
-            for _ in 0..MAX_BULK_PAGES {
-                let page = self.handle.bulk_page(&queue, cursor)?;
+            let mut scan = Scan::new(self.handle, &queue);
+            while let Some(page) = scan.next_page().await? {
                 for browsed in &page.messages {
                     let header = &browsed.message.header;
                     if let Some(name) = &header.group
@@ -129,11 +123,6 @@ impl DeadLetters<'_> {
                         return Ok(Some(*id));
                     }
                 }
-                cursor = page.next;
-                if cursor.is_none() {
-                    break;
-                }
-                self.handle.give_way().await?;
             }
         }
         Ok(None)

@@ -12,8 +12,8 @@ use oncue_store::Browsed;
 use super::DeadLetterFilter;
 use super::selection::{MessageGroup, Selection, first_group_of, group_of};
 use super::skips::has_place_in_group;
-use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
+use crate::api::scan::Scan;
 use crate::contract::error::ApiError;
 use crate::queues::damage::check_complete;
 
@@ -84,9 +84,8 @@ impl DeadLetters<'_> {
             filter.failed_before = None;
             // A channel's dead letters of one group can have two origins.
             filter.from = None;
-            let mut cursor = None;
-            for _ in 0..MAX_BULK_PAGES {
-                let page = self.handle.bulk_page(holder, cursor)?;
+            let mut scan = Scan::new(self.handle, holder);
+            while let Some(page) = scan.next_page().await? {
                 if !is_own || filter.ids.is_empty() {
                     // A damaged dead letter may be an older member of one of the groups.
                     check_complete(holder, page.damaged)?;
@@ -102,11 +101,6 @@ impl DeadLetters<'_> {
                         }
                     }
                 }
-                cursor = page.next;
-                if cursor.is_none() {
-                    break;
-                }
-                self.handle.give_way().await?;
             }
         }
         Ok(oldest)

@@ -9,8 +9,8 @@ use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
 
 use super::selection::{MessageGroup, Selection};
-use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
+use crate::api::scan::Scan;
 use crate::contract::error::ApiError;
 use crate::contract::original_put::OriginalPut;
 
@@ -46,12 +46,12 @@ impl DeadLetters<'_> {
         let newest = newest.unwrap_or_default();
         let has_new_ids = selection.grouped.values().any(|it| it.1.has_new_id());
         for (origin, letters) in origins {
-            let (local, mut cursor) = (self.shared.localized(origin), None);
-            for number in 1..=MAX_BULK_PAGES {
-                if local == *queue || self.shared.depth(&local) == 0 {
-                    break;
-                }
-                let page = self.handle.bulk_page(&local, cursor)?;
+            let (local, mut pages) = (self.shared.localized(origin), 0);
+            let mut scan = Scan::new(self.handle, &local);
+            while local != *queue
+                && self.shared.depth(&local) > 0
+                && let Some(page) = scan.next_page().await?
+            {
                 let mut has_lower_ids = false;
                 for browsed in &page.messages {
                     let header = &browsed.message.header;
@@ -68,12 +68,10 @@ impl DeadLetters<'_> {
                         *first = (*first).min(*behind);
                     }
                 }
-                cursor = page.next;
-                let may_stop = number >= UNCONDITIONAL_PAGES && !has_lower_ids && !has_new_ids;
-                if cursor.is_none() || may_stop {
+                pages += 1;
+                if pages >= UNCONDITIONAL_PAGES && !has_lower_ids && !has_new_ids {
                     break;
                 }
-                self.handle.give_way().await?;
             }
         }
         Ok(overtaken)

@@ -15,8 +15,8 @@ use oncue_core::names::QueueName;
 use super::DeadLetterFilter;
 use super::selection::{MessageGroup, Selection, first_group_of, group_of};
 use super::skips::{SkipReason, has_place_in_group};
-use crate::api::bulk::MAX_BULK_PAGES;
 use crate::api::handle::DeadLetters;
+use crate::api::scan::Scan;
 use crate::contract::error::ApiError;
 use crate::contract::original_put::OriginalPut;
 use crate::queues::redriven::RESENT_FROM;
@@ -113,13 +113,13 @@ impl DeadLetters<'_> {
         }
         let origins: BTreeSet<QueueName> = groups.keys().map(|it| it.0.clone()).collect();
         for origin in origins {
-            let (local, mut cursor) = (self.shared.localized(&origin), None);
+            let local = self.shared.localized(&origin);
             // A copy is at the end of a backlog, so this scan cannot stop early.
-            for _ in 0..MAX_BULK_PAGES {
-                if local == *queue || self.shared.depth(&local) == 0 {
-                    break;
-                }
-                let page = self.handle.bulk_page(&local, cursor)?;
+            let mut scan = Scan::new(self.handle, &local);
+            while local != *queue
+                && self.shared.depth(&local) > 0
+                && let Some(page) = scan.next_page().await?
+            {
                 // A copy in flight counts too, because it may be backed out.
                 for browsed in &page.messages {
                     let header = &browsed.message.header;
@@ -131,11 +131,6 @@ impl DeadLetters<'_> {
                         skips.entry(key).or_insert(reason);
                     }
                 }
-                cursor = page.next;
-                if cursor.is_none() {
-                    break;
-                }
-                self.handle.give_way().await?;
             }
         }
         Ok(skips)
@@ -158,9 +153,8 @@ impl DeadLetters<'_> {
         }
         let mut count = 0;
         for holder in &self.holders_with(queue) {
-            let mut cursor = None;
-            for _ in 0..MAX_BULK_PAGES {
-                let page = self.handle.bulk_page(holder, cursor)?;
+            let mut scan = Scan::new(self.handle, holder);
+            while let Some(page) = scan.next_page().await? {
                 for browsed in &page.messages {
                     let message = &browsed.message;
                     let record = message.dead_letter.as_deref();
@@ -176,11 +170,6 @@ impl DeadLetters<'_> {
                         }
                     }
                 }
-                cursor = page.next;
-                if cursor.is_none() {
-                    break;
-                }
-                self.handle.give_way().await?;
             }
         }
         for group in groups.values_mut() {

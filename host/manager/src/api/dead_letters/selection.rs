@@ -12,8 +12,9 @@ use oncue_store::Browsed;
 
 use super::skips::has_place_in_group;
 use super::{DeadLetterFilter, DeadLettersDone};
-use crate::api::bulk::{BULK_PAGE, MAX_BULK_PAGES, check_none_damaged, interrupted};
+use crate::api::bulk::{BULK_PAGE, check_none_damaged, interrupted};
 use crate::api::handle::DeadLetters;
+use crate::api::scan::Scan;
 use crate::contract::error::ApiError;
 use crate::contract::original_put::OriginalPut;
 
@@ -92,10 +93,10 @@ impl DeadLetters<'_> {
         filter: &DeadLetterFilter,
     ) -> Result<Selection, ApiError> {
         // The store returns messages in priority order, so finding the oldest takes a full scan.
-        let (began, mut selection, mut cursor) = (self.shared.now(), Selection::default(), None);
+        let (began, mut selection) = (self.shared.now(), Selection::default());
         selection.began = began;
-        for _ in 0..MAX_BULK_PAGES {
-            let page = self.handle.bulk_page(queue, cursor)?;
+        let mut scan = Scan::new(self.handle, queue);
+        while let Some(page) = scan.next_page().await? {
             selection.damaged += page.damaged;
             let meanwhile = self.handle.wall_period_since(began);
             for Browsed { message, .. } in page.messages.iter().filter(|it| filter.wants(it)) {
@@ -104,11 +105,6 @@ impl DeadLetters<'_> {
                     selection.add(message, record, filter);
                 }
             }
-            cursor = page.next;
-            if cursor.is_none() {
-                break;
-            }
-            self.handle.give_way().await?;
         }
         Ok(selection)
     }
