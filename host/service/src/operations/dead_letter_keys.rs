@@ -3,6 +3,7 @@
 //! A queue without `x-dead-letter-routing-key` dead-letters each message with the message's own
 //! routing keys. No caller is known by then, so the rights are checked when the keys are chosen.
 //! The declaration of a queue at another queue manager is unknown, so the worst case is assumed.
+//! Errors for AMQP clients give the fix before the reason, because AMQP cuts them at 255 bytes.
 
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_core::amqp::Publication;
@@ -22,10 +23,9 @@ impl Session {
             return Ok(());
         };
         let text = format!(
-            "token \"{token}\" lacks the right {right}. Binding queue \"{queue}\" needs that \
-             right, because the queue can dead-letter a message with the routing key that its \
-             publisher chose. Use a local queue with x-dead-letter-routing-key, or ask an \
-             administrator to add the binding",
+            "token \"{token}\" lacks the right {right}. Ask an administrator to bind queue \
+             \"{queue}\", or use a local queue with x-dead-letter-routing-key. Otherwise, \
+             publishers could choose the routing keys of its dead letters",
             token = self.identity().name
         );
         Err(ApiError::new(Code::NotPermitted, text))
@@ -84,10 +84,9 @@ impl Session {
         }
         // The error must not name the key, because it could come from the `BCC` header.
         let text = format!(
-            "token \"{token}\" lacks the right {right}. The message needs that right, because its \
-             routing key, CC or BCC header has a key other than the queue's name, and the queue \
-             could dead-letter the message with that key. Send a separate message to each queue, \
-             or ask an administrator to grant the right",
+            "token \"{token}\" lacks the right {right}. Ask for it, or send a separate message \
+             to each queue. The routing key, CC or BCC header has a key other than the queue's \
+             name, and the queue could dead-letter the message with that key",
             token = self.identity().name
         );
         Err(ApiError::new(Code::NotPermitted, text))

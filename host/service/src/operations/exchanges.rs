@@ -370,10 +370,10 @@ impl Session {
         };
         if !may_stall(source) {
             let text = format!(
-                "token \"{}\" lacks the right \"publish\" on exchange \"{source}\". Adding this \
-                 binding or alternate exchange needs that right, because a destination that \
-                 rejects messages makes publishes to the exchange fail. Ask an administrator to \
-                 make the change, or to grant the right",
+                "token \"{}\" lacks the right \"publish\" on exchange \"{source}\". Ask an \
+                 administrator to make the change, or to grant the right. Adding this binding or \
+                 alternate exchange needs it, because a destination that rejects messages makes \
+                 publishes to the exchange fail",
                 identity.name
             );
             return Err(ApiError::new(Code::NotPermitted, text));

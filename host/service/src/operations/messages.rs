@@ -415,9 +415,8 @@ impl Messages<'_> {
         }
         let text = format!(
             "token \"{token}\" lacks the right \"put\" on a queue named in the message's routing \
-             key, CC or BCC header. Sending this message needs that right, because the message \
-             could later be dead-lettered to that queue. Ask an administrator to grant the right, \
-             or put the body as a new message without those routing keys",
+             key, CC or BCC header. Ask for the right, or put the body as a new message without \
+             those routing keys. The message could later be dead-lettered to that queue",
             token = self.identity().name
         );
         Err(ApiError::new(Code::NotPermitted, text))
