@@ -119,6 +119,16 @@ fn unit_after(sender: &ManagerName, revision: Option<Revision>) -> Unit {
     }
 }
 
+/// Fails if storing `batch` could deliver a message after its expiry.
+fn check_current(batch: &Batch, now: Timestamp) -> Result<(), ApiError> {
+    let text = "the batch was not stored, because it was delayed and its messages may have \
+        expired; send the batch again";
+    match batch.is_outdated(now) {
+        true => Err(ApiError::new(Code::StoreBusy, text)),
+        false => Ok(()),
+    }
+}
+
 /// Marks every message in `batch` as persistent, and returns whether any was non-persistent.
 fn make_persistent(batch: &mut Batch) -> bool {
     // Non-persistent messages are kept in memory. When that memory is used up, storing the batch on
@@ -205,6 +215,7 @@ impl Channels<'_> {
         let mut unit = unit_after(from, revision);
         let mut arrivals = Arrivals::new(shared, rights, from);
         if let Some(batch) = transfer.batch.as_ref().filter(is_next) {
+            check_current(batch, shared.now())?;
             row.overflowing.forget_drained(shared);
             row.cut_at = arrivals.add_all(batch, &mut row.overflowing)?;
             let first = batch.messages.first();

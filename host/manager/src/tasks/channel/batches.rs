@@ -65,6 +65,7 @@ impl Sender<'_> {
             let status = self.channel.status.lock();
             status.full.used_up(first.header.id.sequence, retries)
         });
+        let status = self.channel.status.lock();
         Ok(Some(Batch {
             receiver: origins.receiver,
             after: progress.confirmed,
@@ -72,7 +73,8 @@ impl Sender<'_> {
             overflow: overflow.unwrap_or_default(),
             messages,
             cut_at: rest.first().map(|first| first.header.id),
-            sent_at: self.channel.status.lock().receiver_clock.estimate(now),
+            sent_at: status.receiver_clock.estimate(now),
+            is_first_attempt: status.outage.is_none(),
         }))
     }
 

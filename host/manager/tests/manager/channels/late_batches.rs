@@ -45,3 +45,30 @@ fn idle_time_and_clock_drift_do_not_count_as_time_in_the_network() {
     assert!(!raises_alarm((30 * MINUTE, 30 * MINUTE), 0));
     assert!(!raises_alarm((100 * MINUTE, 110 * MINUTE), 0));
 }
+
+#[test]
+fn a_delayed_batch_is_sent_again_once_with_current_expiry_times() {
+    // In the second case, only the receiver's clock has advanced.
+    for (time_at_sender, delivered) in [(6 * MINUTE, 1), (0, 2)] {
+        let (mut paris, mut berlin) = pair();
+        paris.order("first", &mut berlin);
+        let options = PutOptions {
+            expiry: Some(5 * MINUTE),
+            ..PutOptions::default()
+        };
+        paris.rig.put_with("orders@berlin", "second", options);
+        let (request, handle) = (paris.cut(), berlin.rig.handle.clone());
+        berlin.rig.advance(6 * MINUTE);
+        let late = handle.channels().receive(berlin.rights.clone(), request);
+        assert!(
+            berlin
+                .rig
+                .drive(late)
+                .is_err_and(|it| it.message.contains("delayed"))
+        );
+
+        paris.rig.advance(time_at_sender + MINUTE);
+        deliver_late(&mut paris, &mut berlin, MINUTE);
+        assert_eq!(berlin.rig.depth("orders"), delivered);
+    }
+}
