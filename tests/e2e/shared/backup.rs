@@ -171,6 +171,7 @@ fn a_host_that_missed_changes_cannot_be_the_first_to_join_a_restored_store() {
     let b = join(&stale, &url, "b", &["--accept-stale-files"]);
     owner([&b]);
     assert_eq!([status(&b, &kept), status(&b, &gone)], [200, 401]);
+    refuses_a_host_of_another_store(&url);
 
     // Neither does a restore into a single host.
     fs::write(new.data().join("tokens.toml"), old_tokens).expect("written");
@@ -224,4 +225,14 @@ fn new_host_after_failed_starts(url: &str) -> Dirs {
         assert!(log.contains("set both"), "{log}");
     }
     new
+}
+
+fn refuses_a_host_of_another_store(url: &str) {
+    let other = Dirs::new();
+    let host = join(&other, &format!("{url}_other"), "c", &STEADY);
+    owner([&host]);
+    assert_eq!(host.stop(), 0);
+    fs::remove_dir_all(other.data().join("copy")).expect("removed");
+    let log = other.try_start(&["--store", url], &[]).err();
+    assert!(log.is_some_and(|it| it.contains("a different store")));
 }

@@ -13,7 +13,7 @@ use oncue_server::Front;
 use oncue_store::cluster::{Database as _, Member, origin_of_copy};
 use oncue_terminal::exit::Failure;
 
-use super::files::restore::is_restored;
+use super::files::restore::may_be_restore_of;
 use super::files::versions::{VERSIONS_FILE, saved_file_versions};
 use crate::home::{COPY, PREVIOUS};
 use crate::notify;
@@ -97,8 +97,7 @@ async fn is_of_other_store(database: &Postgres, copy: &Path) -> Result<bool, Fai
 /// Fails if this host used a shared store before, but the database is now empty or holds a
 /// different store. Call this if the host has no local replica.
 ///
-/// A store that was restored from a backup passes. With `accepts_loss`, the failure is only a
-/// warning.
+/// A restore of the earlier store passes. With `accepts_loss`, the failure is only a warning.
 async fn check_not_replaced(
     database: &Postgres,
     data: &Path,
@@ -111,7 +110,9 @@ async fn check_not_replaced(
     };
     let found = with_retries(database, |it| it.connect().look()).await?;
     let is_unused = found.lease.epoch == 0 && found.base.is_none() && !found.is_base_begun;
-    if found.origin == earlier.origin || (!is_unused && is_restored(database).await?) {
+    if found.origin == earlier.origin
+        || (!is_unused && may_be_restore_of(database, earlier.origin).await?)
+    {
         return Ok(());
     }
     let (what, queues) = match is_unused {

@@ -26,6 +26,9 @@ use crate::store_settings::invalid;
 /// has uploaded its local tokens and plugins to the database, and is empty afterwards.
 const FACT: &str = "restored-backup";
 
+/// The name of the record with the id of the shared store that was backed up, if there was one.
+const SOURCE: &str = "restored-store";
+
 /// Prepares an unused database for the restore of `backup`, by writing the backup's metadata and
 /// access token settings to it.
 ///
@@ -39,6 +42,8 @@ pub fn record_restore(database: &Postgres, backup: &Summary) -> io::Result<()> {
         let revoked = std::mem::take(&mut versions.revoked);
         tokens::edit(&mut files, |set| set.add_revoked(revoked))?;
     }
+    let source = backup.shared_files.as_ref().map(|it| it.origin.to_string());
+    files.record_fact(SOURCE, &source.unwrap_or_default(), true)?;
     if backup.requires_tokens() {
         tokens::edit(&mut files, TokenSet::require)?;
     }
@@ -52,10 +57,21 @@ pub(super) fn admit_all(files: &mut Files) -> io::Result<()> {
     files.record_fact(FACT, "", true)
 }
 
-/// Returns whether the store in `database` was restored from a backup.
-pub(in crate::shared) async fn is_restored(database: &Postgres) -> Result<bool, Failure> {
-    let fact = with_retries(database, |it| Files::new(&it).fact(FACT)).await?;
-    Ok(fact.is_some())
+/// Returns whether the store in `database` may be a restore of the store with the id `origin`.
+pub(in crate::shared) async fn may_be_restore_of(
+    database: &Postgres,
+    origin: u32,
+) -> Result<bool, Failure> {
+    with_retries(database, move |it| {
+        let mut files = Files::new(&it);
+        let source = files.fact(SOURCE)?.unwrap_or_default();
+        let is_foreign = !source.is_empty() && source != origin.to_string();
+        // While the store has no files yet, `admit` makes a stricter check.
+        Ok(files
+            .fact(FACT)?
+            .is_some_and(|backup| !backup.is_empty() || !is_foreign))
+    })
+    .await
 }
 
 /// The result of a successful check that this host may join a shared store.
