@@ -531,3 +531,13 @@ fn a_repaired_copy_from_before_a_move_holds_the_moved_queue() {
     let refusal = berlin.post("/v1/queues/orders/get", b"").expect(409);
     assert_eq!(refusal.json()["code"], "home-disputed");
 }
+
+#[test]
+fn a_host_pause_warns_of_a_moving_queue() {
+    let (_paris, berlin) = pair();
+    berlin.put("orders", b"one");
+    // The move waits for this lease.
+    berlin.says("get orders --keep --lease 10m", 0, "one");
+    berlin.says("queue move orders --to paris --no-wait", 0, "");
+    berlin.says("pause", 0, "\"orders\" is held by a queue move");
+}

@@ -102,6 +102,18 @@ pub(super) fn warn(context: &Context, queue: Option<&QueueName>, subject: &str) 
     }
 }
 
+/// Warns that a pause misses the queues that are moving, whose destination may already run them. If
+/// `process` is given, only its queues count.
+pub(super) fn warn_of_moves(context: &Context, process: Option<&str>) {
+    if let Ok(page) = context.client.list("queues", &[], None) {
+        let views = items(&page["queues"]).iter().filter(|view| {
+            view["reason"] == "queue-moving"
+                && process.is_none_or(|it| view["attributes"]["process"] == it)
+        });
+        warn_of_views(context, views, "tasks");
+    }
+}
+
 fn warn_of_all(context: &Context, subject: &str) {
     if let Ok(page) = context.client.list("queues", &[], None) {
         warn_of_views(context, items(&page["queues"]).iter(), subject);

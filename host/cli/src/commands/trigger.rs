@@ -70,6 +70,10 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
     let note = args.queue.as_ref().map(|_| only_here(&answer));
     let note = note.transpose()?.unwrap_or_default();
     let state = if verb == "pause" {
+        if args.queue.is_none() {
+            let process = args.process.as_ref().map(ToString::to_string);
+            super::away::warn_of_moves(context, process.as_deref());
+        }
         describe_pause(args).to_owned()
     } else if args.queue.is_none() && args.process.is_none() {
         "is resumed; any queue or process that was paused separately stays paused".to_owned()
