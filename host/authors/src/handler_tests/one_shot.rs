@@ -144,6 +144,9 @@ fn with_redacted(
              redacted values in responses.json with dummy ones, and run \"oncue test --bless\"",
         );
     }
+    for warning in running.outside.warnings() {
+        screen.say(&format!("warning: {warning}"));
+    }
     Ok((running.outside.responses(), observed.expected()))
 }
 

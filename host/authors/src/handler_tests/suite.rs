@@ -288,6 +288,7 @@ fn first_run(
         if ![job.sources.http, job.sources.sql].contains(&Mode::Loosen) {
             if record {
                 case::write_responses(&case.folder, &job.sources.recorded)?;
+                warnings.extend(running.outside.warnings());
             }
             if live.is_some_and(|live| !differences(&live, &seen.expected()).is_empty()) {
                 warnings.push(

@@ -42,6 +42,9 @@ pub(super) struct HttpExchange {
     body: InputBody,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     trailers: Map<String, Value>,
+    /// Whether each character of a header or trailer value stands for one byte, instead of UTF-8.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    latin1_headers: bool,
     /// The `wasi:http` error that occurs instead of a response, such as `connection-refused`.
     /// It may also be [`ABANDONED`].
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -133,18 +136,52 @@ impl HttpExchange {
         }
     }
 
+    /// Returns the value to record for a header or a trailer.
+    fn field_text(&self, name: &str, value: &[u8], masks: &Masks) -> String {
+        if is_credential(name) {
+            REDACTED.to_owned()
+        } else if self.latin1_headers {
+            masks.url(&String::from_iter(
+                masks.bytes(value).into_iter().map(char::from),
+            ))
+        } else {
+            masks.url(&String::from_utf8_lossy(value))
+        }
+    }
+
+    /// Converts recorded headers or trailers to the bytes that the handler receives.
+    fn field_bytes(&self, fields: &Map<String, Value>) -> Result<Vec<(String, Bytes)>, String> {
+        let convert = |(name, text): (String, String)| {
+            if !self.latin1_headers {
+                return Ok((name, text.into()));
+            }
+            match text.chars().map(u8::try_from).collect() {
+                Ok(bytes) => Ok((name, bytes)),
+                Err(_) => Err(format!(
+                    "has a character outside Latin-1 in the header \"{name}\"; replace the \
+                     character, or remove latin1-headers"
+                )),
+            }
+        };
+        property_pairs(fields)?.into_iter().map(convert).collect()
+    }
+
     fn set_response(&mut self, response: &WholeResponse, masks: &Masks) {
         self.status = Some(response.status);
+        let mut fields = response.headers.iter().chain(&response.trailers);
+        self.latin1_headers = fields.any(|(_, value)| std::str::from_utf8(value).is_err());
         for (name, value) in &response.headers {
             // Masking may change a body's length, but the response to HEAD has only this header.
             let is_derived = name == CONTENT_LENGTH && !response.body.is_empty();
             if is_derived || NOT_RECORDED.contains(&name.as_str()) {
                 continue;
             }
-            add_property(&mut self.headers, name, masked_field(name, value, masks));
+            let text = self.field_text(name, value, masks);
+            add_property(&mut self.headers, name, text);
         }
         for (name, value) in &response.trailers {
-            add_property(&mut self.trailers, name, masked_field(name, value, masks));
+            let text = self.field_text(name, value, masks);
+            add_property(&mut self.trailers, name, text);
         }
         if response.body_error.is_some() {
             self.body_error.clone_from(&response.body_error);
@@ -199,14 +236,6 @@ fn parts_of(body: &[u8]) -> Vec<&[u8]> {
     }
 }
 
-/// Returns the value to record for a header or a trailer.
-fn masked_field(name: &str, value: &[u8], masks: &Masks) -> String {
-    match is_credential(name) {
-        true => REDACTED.to_owned(),
-        false => masks.url(&String::from_utf8_lossy(value)),
-    }
-}
-
 impl Outside {
     fn outcome(&self, exchange: &HttpExchange) -> Result<HttpOutcome, String> {
         match exchange.error.as_deref() {
@@ -215,24 +244,17 @@ impl Outside {
             None => {}
         }
         let body = exchange.body.bytes(&self.folder)?;
-        let mut headers = property_pairs(&exchange.headers)?;
+        let mut headers = exchange.field_bytes(&exchange.headers)?;
         // A response with trailers is chunked, and the full length of a failed body is unknown.
         let has_length = exchange.trailers.is_empty() && exchange.body_error.is_none();
         if has_length && !exchange.headers.contains_key(CONTENT_LENGTH) {
-            headers.push((CONTENT_LENGTH.to_owned(), body.len().to_string()));
+            headers.push((CONTENT_LENGTH.to_owned(), body.len().to_string().into()));
         }
-        let to_bytes = |pairs: Vec<(String, String)>| {
-            Vec::from_iter(
-                pairs
-                    .into_iter()
-                    .map(|(name, value)| (name, Bytes::from(value))),
-            )
-        };
         Ok(HttpOutcome::Response(WholeResponse {
             status: exchange.status.unwrap_or(200),
-            headers: to_bytes(headers),
+            headers,
             body,
-            trailers: to_bytes(property_pairs(&exchange.trailers)?),
+            trailers: exchange.field_bytes(&exchange.trailers)?,
             body_error: exchange.body_error.clone(),
         }))
     }

@@ -105,6 +105,11 @@ impl Outside {
         }
     }
 
+    /// Returns a warning for each request that the recording no longer checks in full.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        [self.http.loosened(), self.sql.loosened()].concat()
+    }
+
     /// Describes each difference between the run and the recording, and each failure to record.
     pub(super) fn problems(&self) -> Vec<String> {
         let mut problems = [self.http.problems(), self.sql.problems()].concat();
@@ -118,7 +123,9 @@ impl Outside {
 
 #[cfg(test)]
 mod tests {
-    use oncue_runtime::network::intercept::{HttpOutcome, Interceptor, WholeRequest};
+    use oncue_runtime::network::intercept::{
+        HttpOutcome, Interceptor, WholeRequest, WholeResponse,
+    };
     use serde_json::{Value, json};
 
     use super::*;
@@ -171,6 +178,43 @@ mod tests {
             let player = outside(Mode::Play, second.responses());
             player.answer(&upload("c", amount));
             assert_eq!(player.problems().is_empty(), amount == 5);
+        }
+    }
+
+    #[test]
+    fn a_new_placeholder_gets_a_warning() {
+        let binary = |byte: u8| WholeRequest {
+            body: vec![0xff, byte].into(),
+            ..request()
+        };
+        let recorder = outside(Mode::Record, Responses::default());
+        recorder.record_request(&binary(1));
+        for byte in [1, 2] {
+            let second = outside(Mode::Loosen, recorder.responses());
+            second.answer(&binary(byte));
+            assert_eq!(second.warnings().len(), usize::from(byte == 2));
+        }
+    }
+
+    #[test]
+    fn headers_are_replayed_byte_for_byte() {
+        for value in ["é".as_bytes(), b"\xe9"] {
+            let fields = vec![("a".to_owned(), "€".into()), ("b".to_owned(), value.into())];
+            let response = HttpOutcome::Response(WholeResponse {
+                status: 200,
+                headers: fields.clone(),
+                body: bytes::Bytes::new(),
+                trailers: fields.clone(),
+                body_error: None,
+            });
+            let (recorder, request) = (outside(Mode::Record, Responses::default()), request());
+            recorder.record_outcome(recorder.record_request(&request), &request, &response);
+            let saved = serde_json::from_value(json!(recorder.responses())).unwrap();
+            let replayed = outside(Mode::Play, saved).answer(&request);
+            let Some(HttpOutcome::Response(replayed)) = replayed else {
+                panic!("{replayed:?}")
+            };
+            assert_eq!((&replayed.headers, &replayed.trailers), (&fields, &fields));
         }
     }
 

@@ -81,6 +81,8 @@ struct State<E> {
     recorded_bytes: usize,
     last_number: usize,
     problems: Vec<String>,
+    /// A warning for each request in which this run has put a placeholder.
+    loosened: Vec<String>,
 }
 
 impl<E: Exchange> State<E> {
@@ -127,6 +129,7 @@ impl<E: Exchange> Tape<E> {
             recorded_bytes: 0,
             last_number: 0,
             problems: Vec::new(),
+            loosened: Vec::new(),
         });
         Self { mode, state }
     }
@@ -206,11 +209,10 @@ impl<E: Exchange> Tape<E> {
         if let Some(index) = found {
             let entry = &mut entries[index];
             (entry.is_used, entry.message) = (true, message);
-            let pairs = entry.exchange.arguments_mut().iter_mut();
-            for (recorded, actual) in pairs.zip(request.arguments()) {
-                *recorded = loosen(recorded, actual);
-            }
-            return Some(entry.exchange.clone());
+            let warning = loosen_arguments(&mut entry.exchange, request);
+            let exchange = entry.exchange.clone();
+            state.loosened.extend(warning);
+            return Some(exchange);
         }
         let nearest = similar.or_else(|| entries.iter().position(|it| !it.is_used));
         let nearest = nearest.map(|index| describe(&entries[index].exchange));
@@ -247,6 +249,14 @@ impl<E: Exchange> Tape<E> {
         self.state.lock().problems.clone()
     }
 
+    /// Describes the recorded values that this run has replaced with placeholders.
+    pub(super) fn loosened(&self) -> Vec<String> {
+        let all = &self.state.lock().loosened;
+        let more = all.len().saturating_sub(MAX_PROBLEMS);
+        let rest = (more > 0).then(|| format!("further requests with placeholders: {more}"));
+        all.iter().take(MAX_PROBLEMS).cloned().chain(rest).collect()
+    }
+
     /// Describes the recorded requests that the handler did not make.
     pub(super) fn unused(&self) -> Vec<String> {
         let state = self.state.lock();
@@ -278,6 +288,22 @@ fn describe(exchange: &impl Exchange) -> String {
             format!("{head} with {}", cut_line(&arguments, MAX_SHOWN))
         }
     }
+}
+
+/// Makes `recorded` match `request`. Returns a warning if that takes a placeholder, because one can
+/// also cover constant data, such as the amount in an encrypted body.
+fn loosen_arguments<E: Exchange>(recorded: &mut E, request: &E) -> Option<String> {
+    if matches_all(recorded.arguments(), request.arguments()) {
+        return None;
+    }
+    for (old, new) in recorded.arguments_mut().iter_mut().zip(request.arguments()) {
+        *old = loosen(old, new);
+    }
+    Some(format!(
+        "a request differed between two runs, so {RESPONSES} has placeholders for parts that the \
+         test will not check; make sure that they hide nothing important: {pattern}",
+        pattern = describe(recorded)
+    ))
 }
 
 /// Returns a pattern that matches both values. Only the words that differ become wildcards, so that
