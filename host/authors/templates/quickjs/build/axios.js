@@ -2,22 +2,72 @@
 // Adapts axios. A handler uses its adapter for `fetch`, which ignores the options that only its
 // adapter for Node implements. This module makes each of them work or fail.
 
-/** The files that contain the adapter for `fetch` or convert a request's data. */
-export const AXIOS =
-  /[\\/]axios[\\/](lib.(adapters.fetch|defaults.index)|dist.(browser|esm).axios)\.c?js$/;
+const TESTED_VERSION = "1.23";
 
-/** The expression with which the adapter selects the function that reads a response. */
-const READER = /\bresolvers\[([\w$]+\.findKey\(resolvers, responseType\) \|\| 'text')\]/;
-/** The calls with which the adapter sends a request. */
-const SENDER = /\b(_?fetch)\((?=request\b|url, resolvedOptions\b)/g;
+/**
+ * Each change has its file in axios's `lib/`, the behaviour that depends on it, the code to find
+ * and the replacement. The files in `dist/` need all the changes.
+ * @type {[file: string, subject: string, code: RegExp, replacement: string][]}
+ */
+const CHANGES = [
+  [
+    "adapters/fetch",
+    "responseType and responseEncoding",
+    /\bresolvers\[([\w$]+\.findKey\(resolvers, responseType\) \|\| 'text')\]/,
+    "oncue$$reader(resolvers, $1)",
+  ],
+  [
+    "adapters/fetch",
+    "the options for redirects, agents and compression",
+    /\b(_?fetch)\((?=request\b|url, resolvedOptions\b)/g,
+    "oncue$$sender($1, config)(",
+  ],
+  [
+    "adapters/fetch",
+    "timeout errors",
+    /throw canceledError;/,
+    "throw oncue$$timeout(canceledError, config);",
+  ],
+  ["axios", "getAdapter", /(?<=axios\.getAdapter = )[\w$.]+/, "oncue$$getAdapter($&)"],
+  ["defaults/index", "typed arrays as data", /return data\.buffer;/, "return oncue$$bytes(data);"],
+  ["defaults/index", "postForm", /platform\.classes\.FormData/, "FormData.oncue$$node"],
+  [
+    "helpers/toFormData",
+    "toFormData",
+    /new \((PlatformFormData \|\| )?FormData\)/,
+    "new FormData.oncue$$node",
+  ],
+  [
+    "helpers/toFormData",
+    "bytes in forms",
+    /new _?Blob\(\[value\]\)/,
+    "(formData instanceof FormData.oncue$$node ? value : $&)",
+  ],
+];
+
+const FILES = [...CHANGES.map(([file]) => `lib/${file}`), "dist/(browser|esm)/axios"];
+
+/** Matches the paths of the files to adapt. */
+export const AXIOS = new RegExp(`/axios/(${FILES.join("|")})\\.c?js$`.replaceAll("/", "[\\\\/]"));
 
 /** The functions that the adapted code calls. `oncueHooks` is an option of web/fetch.ts. */
 const HELPERS = `
+// Node uses the first adapter that it supports, and that for fetch returns no Buffers.
+function oncue$isFetch(adapters) {
+  return /^fetch$/i.test([adapters].flat().find((it) => it !== "xhr"));
+}
+
+function oncue$getAdapter(get) {
+  return (names, ...rest) => {
+    const adapter = get(names, ...rest);
+    if (!oncue$isFetch(names)) return adapter;
+    return (config) => adapter(Object.assign(config, { oncueIsFetch: true }));
+  };
+}
+
 function oncue$reader(resolvers, type) {
   return (response, config) => {
-    // Node uses the first adapter that it supports, and that for fetch returns no Buffers.
-    const adapter = [config.adapter ?? "http"].flat().find((it) => it !== "xhr");
-    const wantsBuffers = !/^fetch$/i.test(adapter);
+    const wantsBuffers = !config.oncueIsFetch && !oncue$isFetch(config.adapter);
     if (wantsBuffers && type === "arrayBuffer") return response.arrayBuffer().then(Buffer.from);
     if (wantsBuffers && type === "stream") {
       const transform = (chunk, controller) => controller.enqueue(Buffer.from(chunk));
@@ -72,10 +122,22 @@ function oncue$timeout(error, config) {
   return error;
 }`;
 
-/** @type {(source: string) => string} */
-export const adaptAxios = (source) =>
-  source
-    .replace(READER, "oncue$$reader(resolvers, $1)")
-    .replace("return data.buffer;", "return oncue$$bytes(data);")
-    .replace(SENDER, "oncue$$sender($1, config)(")
-    .replace("throw canceledError;", "throw oncue$$timeout(canceledError, config);") + HELPERS;
+/**
+ * Returns the adapted file, and a warning for each change whose code this version of axios lacks.
+ * @param {string} path
+ * @param {string} source
+ * @returns {import("esbuild").OnLoadResult}
+ */
+export function adaptAxios(path, source) {
+  const name = AXIOS.exec(path)?.[1].replaceAll("\\", "/");
+  const warnings = [];
+  for (const [file, subject, code, replacement] of CHANGES) {
+    if (name !== `lib/${file}` && !name?.startsWith("dist/")) continue;
+    if (source.search(code) < 0) {
+      const problem = `the kit cannot fully adapt this version of axios, so ${subject} may differ`;
+      warnings.push({ text: `${problem} from Node; install axios ${TESTED_VERSION}` });
+    }
+    source = source.replace(code, replacement);
+  }
+  return { contents: source + HELPERS, warnings };
+}

@@ -28,8 +28,11 @@ export const kitModules = {
       contents: "module.exports = { Buffer, atob, btoa };",
     }));
 
-    build.onLoad({ filter: AXIOS }, ({ path }) => ({
-      contents: adaptAxios(readFileSync(path, "utf8")),
+    build.onLoad({ filter: AXIOS }, ({ path }) => adaptAxios(path, readFileSync(path, "utf8")));
+
+    // The package's own file for browsers exports the standard class, which changes line breaks.
+    build.onLoad({ filter: /[\\/]form-data[\\/]lib[\\/]browser\.js$/ }, () => ({
+      contents: "module.exports = FormData.oncue$node;",
     }));
 
     // The driver gets only the text, in which NaN is already null and a Map is already empty.
