@@ -163,6 +163,7 @@ macro_rules! with_quickjs {
             text!("oncue/web/events.ts", "quickjs/web/events.ts"),
             text!("oncue/web/expose.ts", "quickjs/web/expose.ts"),
             text!("oncue/web/fetch.ts", "quickjs/web/fetch.ts"),
+            text!("oncue/web/form-data.ts", "quickjs/web/form-data.ts"),
             text!("oncue/web/headers.ts", "quickjs/web/headers.ts"),
             text!("oncue/web/intl/date-time-format.ts", "quickjs/web/intl/date-time-format.ts"),
             text!("oncue/web/intl/english.ts", "quickjs/web/intl/english.ts"),

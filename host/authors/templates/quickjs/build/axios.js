@@ -30,18 +30,25 @@ const CHANGES = [
   ],
   ["axios", "getAdapter", /(?<=axios\.getAdapter = )[\w$.]+/, "oncue$$getAdapter($&)"],
   ["defaults/index", "typed arrays as data", /return data\.buffer;/, "return oncue$$bytes(data);"],
-  ["defaults/index", "postForm", /platform\.classes\.FormData/, "FormData.oncue$$node"],
+  ["defaults/index", "postForm", /platform\.classes\.FormData/, 'require("form-data")'],
   [
     "helpers/toFormData",
     "toFormData",
     /new \((PlatformFormData \|\| )?FormData\)/,
-    "new FormData.oncue$$node",
+    'new (require("form-data"))',
   ],
   [
     "helpers/toFormData",
     "bytes in forms",
-    /new _?Blob\(\[value\]\)/,
-    "(formData instanceof FormData.oncue$$node ? value : $&)",
+    /if \([\w$]+\.isArrayBuffer\(value\) \|\| [\w$]+\.isTypedArray\(value\)\) \{/,
+    "$& if (!useBlob) return Buffer.from(value);",
+  ],
+  ["helpers/toURLEncodedForm", "bytes in URL-encoded forms", /platform\.isNode && /, ""],
+  [
+    "adapters/fetch",
+    "maxBodyLength",
+    /if \([\w$]+\.isBlob\(body\)\)/,
+    "if (body.oncue$$encode) return body.getLengthSync(); $&",
   ],
 ];
 

@@ -2,7 +2,9 @@
 // Tells the bundler where the modules are that do not come from npm, and adapts libraries.
 
 import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import { resolve } from "node:path";
+import { fileURLToPath } from "node:url";
 import { AXIOS, adaptAxios } from "./axios.js";
 
 /** The files in which Drizzle converts the value of a JSON column with `JSON.stringify`. */
@@ -31,9 +33,12 @@ export const kitModules = {
     build.onLoad({ filter: AXIOS }, ({ path }) => adaptAxios(path, readFileSync(path, "utf8")));
 
     // The package's own file for browsers exports the standard class, which changes line breaks.
-    build.onLoad({ filter: /[\\/]form-data[\\/]lib[\\/]browser\.js$/ }, () => ({
-      contents: "module.exports = FormData.oncue$node;",
-    }));
+    build.onLoad({ filter: /[\\/]form-data[\\/]lib[\\/]browser\.js$/ }, ({ path }) => {
+      const form = fileURLToPath(new URL("../web/form-data.ts", import.meta.url));
+      const types = JSON.stringify(createRequire(path)("mime-types").types);
+      const load = `module.exports = require(${JSON.stringify(form)}).Form;`;
+      return { contents: `${load} module.exports.types = ${types};` };
+    });
 
     // The driver gets only the text, in which NaN is already null and a Map is already empty.
     build.onLoad({ filter: DRIZZLE_JSON }, ({ path }) => {

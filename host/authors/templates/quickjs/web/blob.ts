@@ -140,39 +140,16 @@ export class FormData {
   }
 }
 
-/** The values that are sent without a file name. */
-const unnamed = new WeakSet<File>();
-
-/** Stands in for the package form-data, which sends text and bytes unchanged. */
-class NodeFormData extends FormData {
-  override append(name: string, value: unknown, fileName?: string): void {
-    if (!isBinary(value) || fileName !== undefined) return super.append(name, value, fileName);
-    const file = new File([value], "blob");
-    unnamed.add(file);
-    super.append(name, file);
-  }
-
-  /** Returns no content type, because `fetch` adds one with the boundary. */
-  getHeaders(others: Record<string, unknown> = {}): Record<string, unknown> {
-    return Object.fromEntries(Object.entries(others).map(([key, it]) => [key.toLowerCase(), it]));
-  }
-}
-
-// The modules that build/modules.js supplies or adapts are in another bundle.
-Object.defineProperty(FormData, "oncue$node", { value: NodeFormData });
-
 /** Encodes a form as `multipart/form-data`. Returns the body and its content type. */
 export function multipart(form: FormData): [Bytes, string] {
   const boundary = `----oncue-${crypto.randomUUID()}`;
-  const withCrlf = (text: string): string =>
-    form instanceof NodeFormData ? text : text.replace(/\r\n?|\n/g, "\r\n");
+  const withCrlf = (text: string): string => text.replace(/\r\n?|\n/g, "\r\n");
   const quoted = (text: string): string => `"${text.replace(/["\r\n]/g, encodeURIComponent)}"`;
   const parts = Array.from(form).flatMap(([name, value]) => {
     const head = `--${boundary}\r\nContent-Disposition: form-data; name=${quoted(withCrlf(name))}`;
     if (typeof value === "string") return [encode(`${head}\r\n\r\n${withCrlf(value)}\r\n`)];
     const type = value.type || "application/octet-stream";
-    const fileName = unnamed.has(value) ? "" : `; filename=${quoted(value.name)}`;
-    const fileHead = `${head}${fileName}\r\nContent-Type: ${type}\r\n\r\n`;
+    const fileHead = `${head}; filename=${quoted(value.name)}\r\nContent-Type: ${type}\r\n\r\n`;
     return [encode(fileHead), contentOf(value), encode("\r\n")];
   });
   const body = concat([...parts, encode(`--${boundary}--\r\n`)]);

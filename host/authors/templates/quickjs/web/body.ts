@@ -3,6 +3,7 @@
 import { URLSearchParams } from "../url.js";
 import { Blob, FormData, contentOf, multipart } from "./blob.ts";
 import { type Bytes, concat, copy, decode, encode, isBinary } from "./bytes.ts";
+import type { Form } from "./form-data.ts";
 import type { Headers } from "./headers.ts";
 import { type ByteStream, ReadableStream, isDisturbed, streamOf } from "./streams.ts";
 
@@ -90,6 +91,8 @@ function serialize(body: unknown): [Bytes, string] {
   if (isBinary(body)) return [copy(body), ""];
   if (body instanceof Blob) return [contentOf(body), body.type];
   if (body instanceof FormData) return multipart(body);
+  const encoded = (body as Partial<Form>).oncue$encode?.();
+  if (encoded) return [contentOf(encoded[0] as unknown as Blob), encoded[1]];
   const text = String(body);
   if (text === "[object Object]" && typeof body === "object") {
     throw new TypeError("the body is a plain object; convert it with JSON.stringify");
