@@ -96,6 +96,7 @@ impl Masks {
         let text = redact_passwords(&self.secrets(text));
         match serde_json::from_str::<Value>(&text) {
             Ok(_) => redact_fields(&text, MAX_NESTING),
+            Err(_) if text.starts_with("--") => redact_elements(&redact_parts(&text)),
             Err(_) if text.contains('<') => redact_elements(&text),
             Err(_) if text.trim_end().contains([' ', '\n']) => text,
             Err(_) => self.form(&text),
@@ -121,6 +122,18 @@ fn redact_passwords(text: &str) -> String {
     }
     masked.push_str(&text[copied..]);
     masked
+}
+
+/// Redacts each part of a multipart form that is named like a credential.
+fn redact_parts(form: &str) -> String {
+    let delimiter = format!("\r\n{}", form.lines().next().unwrap_or_default());
+    let redacted = |part: &str| {
+        let (headers, _) = part.split_once("\r\n\r\n")?;
+        let name = headers.split_once("; name=\"")?.1.split('"').next()?;
+        is_credential(name).then(|| format!("{headers}\r\n\r\n{REDACTED}"))
+    };
+    let parts = form.split(&delimiter);
+    Vec::from_iter(parts.map(|it| redacted(it).unwrap_or_else(|| it.to_owned()))).join(&delimiter)
 }
 
 /// Redacts the text of each XML element that is named like a credential, unless the element has
@@ -198,6 +211,13 @@ pub(super) fn without_ids(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_credentials_of_a_multipart_form_are_redacted() {
+        let head = "--b\r\nContent-Disposition: form-data; name=";
+        let form = |it| format!("{head}\"password\"\r\n\r\n{it}\r\n{head}\"n\"\r\n\r\n5\r\n--b--");
+        assert_eq!(Masks::default().body(&form("a\r\nb")), form(REDACTED));
+    }
 
     #[test]
     fn a_secret_is_found_by_name_unless_it_is_a_placeholder() {
