@@ -171,7 +171,7 @@ fn a_host_that_missed_changes_cannot_be_the_first_to_join_a_restored_store() {
     let b = join(&stale, &url, "b", &["--accept-stale-files"]);
     owner([&b]);
     assert_eq!([status(&b, &kept), status(&b, &gone)], [200, 401]);
-    refuses_a_host_of_another_store(&url);
+    refuses_a_host_of_another_store(&database, &url);
 
     // Neither does a restore into a single host.
     fs::write(new.data().join("tokens.toml"), old_tokens).expect("written");
@@ -202,6 +202,7 @@ fn a_new_host_of_a_restored_store_requires_tokens_if_the_original_host_did() {
     until("the original token to work", || {
         status(&host, &admin) == 200
     });
+    refuses_a_host_of_another_store(&database, &url);
 }
 
 fn refuses_a_host_without_its_tokens(current: &Dirs, url: &str) {
@@ -227,9 +228,10 @@ fn new_host_after_failed_starts(url: &str) -> Dirs {
     new
 }
 
-fn refuses_a_host_of_another_store(url: &str) {
+fn refuses_a_host_of_another_store(database: &Database, url: &str) {
     let other = Dirs::new();
-    let host = join(&other, &format!("{url}_other"), "c", &STEADY);
+    let own = format!("{}?schema=other", database.url());
+    let host = join(&other, &own, "c", &STEADY);
     owner([&host]);
     assert_eq!(host.stop(), 0);
     fs::remove_dir_all(other.data().join("copy")).expect("removed");

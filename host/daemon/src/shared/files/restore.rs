@@ -26,7 +26,7 @@ use crate::store_settings::invalid;
 /// has uploaded its local tokens and plugins to the database, and is empty afterwards.
 const FACT: &str = "restored-backup";
 
-/// The name of the record with the id of the shared store that was backed up, if there was one.
+/// The name of the record with the id of the store that was backed up.
 const SOURCE: &str = "restored-store";
 
 /// Prepares an unused database for the restore of `backup`, by writing the backup's metadata and
@@ -42,8 +42,9 @@ pub fn record_restore(database: &Postgres, backup: &Summary) -> io::Result<()> {
         let revoked = std::mem::take(&mut versions.revoked);
         tokens::edit(&mut files, |set| set.add_revoked(revoked))?;
     }
-    let source = backup.shared_files.as_ref().map(|it| it.origin.to_string());
-    files.record_fact(SOURCE, &source.unwrap_or_default(), true)?;
+    let shared = backup.shared_files.as_ref().map(|it| it.origin);
+    let source = shared.unwrap_or(backup.contents.next_id.origin);
+    files.record_fact(SOURCE, &source.to_string(), true)?;
     if backup.requires_tokens() {
         tokens::edit(&mut files, TokenSet::require)?;
     }
@@ -64,12 +65,13 @@ pub(in crate::shared) async fn may_be_restore_of(
 ) -> Result<bool, Failure> {
     with_retries(database, move |it| {
         let mut files = Files::new(&it);
-        let source = files.fact(SOURCE)?.unwrap_or_default();
-        let is_foreign = !source.is_empty() && source != origin.to_string();
-        // While the store has no files yet, `admit` makes a stricter check.
-        Ok(files
-            .fact(FACT)?
-            .is_some_and(|backup| !backup.is_empty() || !is_foreign))
+        let Some(pending) = files.fact(FACT)? else {
+            return Ok(false);
+        };
+        // Until a host has supplied the files of a shared store, `admit` makes a stricter check.
+        let backup = serde_json::from_str::<Summary>(&pending);
+        let is_checked_later = backup.is_ok_and(|it| it.shared_files.is_some());
+        Ok(is_checked_later || files.fact(SOURCE)? == Some(origin.to_string()))
     })
     .await
 }
