@@ -166,6 +166,7 @@ impl Channels<'_> {
                 "has the same number as the previous batch; give it the next number".to_owned(),
             ));
         }
+        transfer.deduct_transit(self.shared.now());
         for _ in 0..PLANS {
             self.handle.check_owner()?;
             let answer = self.try_receive(&rights, &transfer).await;

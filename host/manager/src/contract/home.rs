@@ -107,6 +107,9 @@ pub struct Cargo {
     /// Set only in [`MoveStep::Keys`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub windows: Option<KeyWindows>,
+    /// The latest time at which the part can have been built, on the destination's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sent_by: Option<Timestamp>,
 }
 
 /// The idempotency windows under which a queue's keys have expired at the source of a move.

@@ -38,6 +38,7 @@ pub mod task_record;
 pub mod time;
 pub(crate) mod trace_headers;
 pub mod transfer;
+mod transit;
 pub(crate) mod waiting;
 pub mod worker;
 pub mod worker_protocol;

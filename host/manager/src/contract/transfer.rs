@@ -142,30 +142,9 @@ pub struct Batch {
     /// An estimate of when the batch was sent, on the receiver's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sent_at: Option<Timestamp>,
-    /// Whether the receiver may refuse the batch for its delay. A retry omits this, so that a slow
-    /// connection still makes progress.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_first_attempt: bool,
-}
-
-impl Batch {
-    /// The longest transit time that does not count toward a message's expiry.
-    const USUAL_TRANSIT: Millis = 2_000;
-
-    /// Returns whether the batch must be sent again, because its expiry times are out of date.
-    ///
-    /// Only the sender can correct them, because the transit time is an estimate.
-    pub(crate) fn is_outdated(&self, now: Timestamp) -> bool {
-        let transit = self.sent_at.map_or(0, |sent| now.since(sent));
-        // An error below a tenth of the remaining time does not justify a second transfer.
-        let is_affected = |left: Millis| left > 0 && left / 10 < transit;
-        self.is_first_attempt
-            && transit > Self::USUAL_TRANSIT
-            && self
-                .messages
-                .iter()
-                .any(|it| it.expiry.is_some_and(is_affected))
-    }
+    /// The latest time at which the batch can have been built, on the receiver's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sent_by: Option<Timestamp>,
 }
 
 /// A message as a channel sends it. Times are sent as durations, because the two machines' clocks

@@ -3,7 +3,6 @@
 mod plugins;
 pub(super) mod restore;
 mod sessions;
-mod token_document;
 mod tokens;
 pub(super) mod versions;
 

@@ -19,7 +19,6 @@ use oncue_store::cluster::Member;
 use oncue_terminal::exit::{Exit, Failure};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use super::token_document::{encode, parse};
 use super::versions::VersionTracker;
 use crate::shared::fitness::TOKENS_FILE;
 use crate::shared::joining::with_retries;
@@ -253,7 +252,7 @@ impl Exchange {
     fn write(&mut self, set: &TokenSet) -> io::Result<()> {
         let written = self.files.write(&Document {
             name: NAME,
-            body: &encode(set)?,
+            body: &serde_json::to_vec(set)?,
             replaces: &self.revision,
             ..Document::default()
         });
@@ -281,7 +280,7 @@ pub(super) fn edit(files: &mut Files, change: impl FnOnce(&mut TokenSet)) -> io:
     change(&mut set);
     let written = files.write(&Document {
         name: NAME,
-        body: &encode(&set)?,
+        body: &serde_json::to_vec(&set)?,
         replaces: &revision,
         ..Document::default()
     })?;
@@ -292,4 +291,21 @@ pub(super) fn edit(files: &mut Files, change: impl FnOnce(&mut TokenSet)) -> io:
         files.record_fact(MARKER, "", false)?;
     }
     Ok(())
+}
+
+fn parse(body: &[u8]) -> io::Result<TokenSet> {
+    match body.is_empty() {
+        true => Ok(TokenSet::default()),
+        false => serde_json::from_slice(body).map_err(damaged),
+    }
+}
+
+fn damaged(error: serde_json::Error) -> io::Error {
+    let text = format!(
+        "the tokens in the database are damaged ({error}). In the store's schema, run \"UPDATE \
+         documents SET revision = DEFAULT, body = '' WHERE name = 'tokens'\". The running hosts \
+         then upload their tokens again. If no host is running, first start the one that ran most \
+         recently, because another host could bring back a revoked token"
+    );
+    io::Error::new(io::ErrorKind::Unsupported, text)
 }

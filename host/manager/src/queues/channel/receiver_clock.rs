@@ -6,10 +6,15 @@ use oncue_core::time::{Millis, Timestamp};
 /// The longest time for which a reading is used, because clocks drift apart.
 const MAX_AGE: Millis = 3_600_000;
 
+/// The longest time for which a reading gives a reliable bound.
+const MAX_AGE_OF_BOUND: Millis = 60_000;
+
 #[derive(Debug, Default)]
 pub(crate) struct ReceiverClock {
     /// The receiver's estimated time and the local time when the last response arrived.
     reading: Option<(Timestamp, Timestamp)>,
+    /// The receiver's time in the last response, and the local time of its request.
+    response: Option<(Timestamp, Timestamp)>,
 }
 
 impl ReceiverClock {
@@ -19,6 +24,15 @@ impl ReceiverClock {
         // A delayed response only bounds the receiver's time, so keep an estimate that fits it.
         let known = self.estimate(now).unwrap_or_default();
         self.reading = theirs.map(|it| (known.clamp(it, it.after(now.since(asked))), now));
+        self.response = theirs.map(|it| (it, asked));
+    }
+
+    /// Returns the latest possible time on the receiver's clock, if it was read recently and not
+    /// before `since`. An earlier reading can miss a period in which this machine's clock stopped.
+    pub(crate) fn upper_bound(&self, since: Timestamp, now: Timestamp) -> Option<Timestamp> {
+        let ((theirs, asked), (_, answered)) = self.response.zip(self.reading)?;
+        let is_recent = asked >= since && now.since(answered) <= MAX_AGE_OF_BOUND;
+        is_recent.then(|| theirs.after(now.since(asked)))
     }
 
     /// Returns whether the sender needs a new reading before it sends a batch.

@@ -213,8 +213,7 @@ impl Mover {
                 (step, last_key) = self.keys(after).await?;
                 step
             }
-            _ if record.keeps_order => self.part(self.ask(HomeOrder::OutputHomes).await?)?,
-            _ => self.part(OutputHomes::new())?,
+            _ => self.timed_part(record).await?,
         };
         let part = self.send(record, step).await?;
         match (record.phase, &part) {
@@ -332,6 +331,32 @@ impl Mover {
 
     fn depth(&self) -> u64 {
         self.shared.depth(&self.queue)
+    }
+
+    /// Builds the next part. If a message can expire, the part tells the destination its age.
+    async fn timed_part(&mut self, record: &Move) -> Result<MoveStep<Cargo>, MoveDelay> {
+        let homes = match record.keeps_order {
+            true => self.ask(HomeOrder::OutputHomes).await?,
+            false => OutputHomes::new(),
+        };
+        let mut step = self.part(homes.clone())?;
+        if let MoveStep::Part(_, cargo) = &step
+            && cargo.messages.iter().any(|it| it.message.expiry.is_some())
+            && let Some(channel) = self.shared.channels.get(&record.other)
+            && channel.progress().stop.is_none()
+        {
+            let (asked, sender) = (self.shared.now(), Sender::new(&self.shared, &channel));
+            let answer = sender.exchange(None).await;
+            self.checks_store |= answer.is_err();
+            answer.map_err(MoveDelay::Fault)?;
+            // The request for the destination's time can itself be delayed.
+            step = self.part(homes)?;
+            if let MoveStep::Part(_, cargo) = &mut step {
+                let clock = &channel.status.lock().receiver_clock;
+                cargo.sent_by = clock.upper_bound(asked, self.shared.now());
+            }
+        }
+        Ok(step)
     }
 
     fn part(&self, output_homes: OutputHomes) -> Result<MoveStep<Cargo>, MoveDelay> {

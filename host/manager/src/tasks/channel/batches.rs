@@ -65,6 +65,7 @@ impl Sender<'_> {
             let status = self.channel.status.lock();
             status.full.used_up(first.header.id.sequence, retries)
         });
+        let newest = sent.iter().map(|it| it.header.put_time).max();
         let status = self.channel.status.lock();
         Ok(Some(Batch {
             receiver: origins.receiver,
@@ -74,7 +75,7 @@ impl Sender<'_> {
             messages,
             cut_at: rest.first().map(|first| first.header.id),
             sent_at: status.receiver_clock.estimate(now),
-            is_first_attempt: status.outage.is_none(),
+            sent_by: newest.and_then(|it| status.receiver_clock.upper_bound(it.after(1), now)),
         }))
     }
 

@@ -47,9 +47,11 @@ fn idle_time_and_clock_drift_do_not_count_as_time_in_the_network() {
 }
 
 #[test]
-fn a_delayed_batch_is_sent_again_once_with_current_expiry_times() {
-    // In the second case, only the receiver's clock has advanced.
-    for (time_at_sender, delivered) in [(6 * MINUTE, 1), (0, 2)] {
+fn a_delayed_batch_does_not_extend_or_shorten_an_expiry() {
+    // If no time passes at the sender, the receiver's clock has merely jumped.
+    for (time_at_sender, delay_of_retry, delivered) in
+        [(6 * MINUTE, 0, 1), (0, MINUTE, 2), (0, 6 * MINUTE, 1)]
+    {
         let (mut paris, mut berlin) = pair();
         paris.order("first", &mut berlin);
         let options = PutOptions {
@@ -68,7 +70,7 @@ fn a_delayed_batch_is_sent_again_once_with_current_expiry_times() {
         );
 
         paris.rig.advance(time_at_sender + MINUTE);
-        deliver_late(&mut paris, &mut berlin, MINUTE);
+        deliver_late(&mut paris, &mut berlin, delay_of_retry);
         assert_eq!(berlin.rig.depth("orders"), delivered);
     }
 }

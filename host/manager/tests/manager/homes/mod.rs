@@ -7,6 +7,7 @@ mod cancels;
 mod dead_lettering;
 mod disturbed;
 mod doubtful_keys;
+mod late_parts;
 mod moves;
 mod outages;
 mod pending_keys;
