@@ -173,7 +173,11 @@ impl Declared<'_> {
         match (arguments.dead_letter_exchange.as_deref(), key) {
             (None, _) => Ok(()),
             // Each dead letter goes to the queue that its own routing key names.
-            (Some(""), None) => self.require_everywhere(Right::Put),
+            (Some(""), None) => self.require_everywhere(Right::Put).map_err(|mut error| {
+                let fix = "set x-dead-letter-routing-key, or dead letters can reach any queue: ";
+                error.message.insert_str(0, fix);
+                error
+            }),
             (Some(""), Some(key)) => QueueName::from_amqp_address(key)
                 .map_or(Ok(()), |queue| self.require(Right::Put, &queue)),
             (Some(exchange), _) => {
