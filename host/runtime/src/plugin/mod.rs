@@ -76,7 +76,7 @@ pub use inspect::{EmptyCall, InspectFault, Inspected, Inspection, inspect};
 pub use packed::{Packed, pack};
 pub use received::{NotLoaded, ReceivedPlugins};
 pub use refusal::Refusal;
-pub use shared::{FileStore, NewListing, PluginSharing, SharedPlugins};
+pub use shared::{FileStore, NewListing, PluginSharing, SharedPlugins, checksum};
 pub use signatures::PluginKeys;
 pub use single::{SingleFault, SinglePlugin, SingleRequest, load_single};
 pub use supply::PluginFiles;

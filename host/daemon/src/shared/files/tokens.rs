@@ -15,6 +15,7 @@ use oncue_access::tokens::shared::{Local, POLL, TokenSet};
 use oncue_access::tokens::{Tokens, TokensError};
 use oncue_manager::contract::plugin::UNSHARED;
 use oncue_postgres::{Document, Files, Postgres};
+use oncue_runtime::plugin::checksum;
 use oncue_store::cluster::Member;
 use oncue_terminal::exit::{Exit, Failure};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -252,7 +253,7 @@ impl Exchange {
     fn write(&mut self, set: &TokenSet) -> io::Result<()> {
         let written = self.files.write(&Document {
             name: NAME,
-            body: &serde_json::to_vec(set)?,
+            body: &checksum::encode(set)?,
             replaces: &self.revision,
             ..Document::default()
         });
@@ -280,7 +281,7 @@ pub(super) fn edit(files: &mut Files, change: impl FnOnce(&mut TokenSet)) -> io:
     change(&mut set);
     let written = files.write(&Document {
         name: NAME,
-        body: &serde_json::to_vec(&set)?,
+        body: &checksum::encode(&set)?,
         replaces: &revision,
         ..Document::default()
     })?;
@@ -296,7 +297,7 @@ pub(super) fn edit(files: &mut Files, change: impl FnOnce(&mut TokenSet)) -> io:
 fn parse(body: &[u8]) -> io::Result<TokenSet> {
     match body.is_empty() {
         true => Ok(TokenSet::default()),
-        false => serde_json::from_slice(body).map_err(damaged),
+        false => checksum::decode(body).map_err(damaged),
     }
 }
 
@@ -308,4 +309,21 @@ fn damaged(error: serde_json::Error) -> io::Error {
          recently, because another host could bring back a revoked token"
     );
     io::Error::new(io::ErrorKind::Unsupported, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_flipped_bit_changes_the_tokens_unnoticed() {
+        let set = parse(br#"{"tokens":[],"revoked":["0123456789abcdef"]}"#).unwrap();
+        let body = checksum::encode(&set).unwrap();
+        assert_eq!(parse(&body).unwrap(), set);
+        for bit in 0..body.len() * 8 {
+            let mut changed = body.clone();
+            changed[bit / 8] ^= 1 << (bit % 8);
+            assert!(!parse(&changed).is_ok_and(|it| it != set), "bit {bit}");
+        }
+    }
 }

@@ -107,7 +107,7 @@ impl Listing {
         if bytes.is_empty() {
             return Ok(Self::default());
         }
-        let mut listing: Self = serde_json::from_slice(bytes).map_err(|error| {
+        let mut listing: Self = super::checksum::decode(bytes).map_err(|error| {
             io::Error::other(format!(
                 "the list of plugins in the database is damaged ({error}). To rebuild the list, \
                  run \"UPDATE documents SET revision = DEFAULT, body = '' WHERE name = 'plugins'\" \
@@ -177,5 +177,19 @@ pub(super) fn plugin_file(name: &str) -> Option<(&str, u64)> {
     match name.strip_suffix(SUFFIX) {
         Some(signed) => classify(signed).map(|(stem, _)| (stem, MAX_SIGNATURE)),
         None => classify(name).map(|(stem, kind)| (stem, kind.max_bytes())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_changed_file_name_is_detected() {
+        let mut listing = Listing::default();
+        listing.files.insert("a.toml".to_owned(), Entry::default());
+        let text = String::from_utf8(crate::plugin::checksum::encode(&listing).unwrap()).unwrap();
+        assert!(Listing::parse(text.as_bytes()).is_ok());
+        assert!(Listing::parse(text.replace("a.toml", "c.toml").as_bytes()).is_err());
     }
 }

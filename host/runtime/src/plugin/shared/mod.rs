@@ -5,6 +5,7 @@
 //! downloads changes from other hosts, and `conflict` decides which side is newer. The owner's
 //! archived `versions` are copied to the followers, which `precompile` them.
 
+pub mod checksum;
 mod conflict;
 mod contents;
 mod listing;

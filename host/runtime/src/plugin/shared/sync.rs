@@ -256,7 +256,7 @@ impl Synchronizer {
         as_owner: bool,
     ) -> io::Result<()> {
         let written = self.store.write(&NewListing {
-            bytes: &serde_json::to_vec(&listing)?,
+            bytes: &super::checksum::encode(&listing)?,
             needs: listing.needs().into_iter().map(Digest::as_str).collect(),
             replaces: &self.revision,
             uploaded: uploaded.iter().map(Digest::as_str).collect(),
