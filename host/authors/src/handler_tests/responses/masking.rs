@@ -11,6 +11,7 @@ use oncue_manager::contract::secrets::credentials::{
 };
 use oncue_manager::contract::secrets::{MIN_HIDDEN, SecretMatcher};
 use oncue_runtime::Secrets;
+use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 use crate::handler_tests::ids::{ID_LENGTH, ORIGIN};
@@ -91,21 +92,48 @@ impl Masks {
         self.matcher.mask(bytes).unwrap_or_else(|| bytes.to_vec())
     }
 
-    /// Masks a body. JSON keeps its formatting.
+    /// Masks a body, or one part of a multipart body. JSON keeps its formatting.
     pub(super) fn body(&self, text: &str) -> String {
         let text = redact_passwords(&self.secrets(text));
-        match serde_json::from_str::<Value>(&text) {
-            Ok(_) => redact_fields(&text, MAX_NESTING),
-            Err(_) if text.starts_with("--") => redact_elements(&redact_parts(&text)),
-            Err(_) if text.contains('<') => redact_elements(&text),
-            Err(_) if text.trim_end().contains([' ', '\n']) => text,
-            Err(_) => self.form(&text),
+        let Some(boundary) = text.lines().next().filter(|it| it.starts_with("--")) else {
+            return self.part(&text);
+        };
+        let delimiter = format!("\r\n{boundary}");
+        Vec::from_iter(text.split(&delimiter).map(|it| self.part(it))).join(&delimiter)
+    }
+
+    /// Redacts text that may begin with the headers of a form's part.
+    fn part(&self, text: &str) -> String {
+        let field = text.split_once("\r\n\r\n").and_then(|(headers, value)| {
+            let name = headers
+                .split_once("form-data; name=\"")?
+                .1
+                .split('"')
+                .next()?;
+            let value = match is_credential(name) {
+                true => REDACTED.to_owned(),
+                false => self.content(value),
+            };
+            Some(format!("{headers}\r\n\r\n{value}"))
+        });
+        field.unwrap_or_else(|| self.content(text))
+    }
+
+    /// Redacts JSON, XML or a URL-encoded form.
+    fn content(&self, text: &str) -> String {
+        match serde_json::from_str::<Value>(text) {
+            Ok(_) => redact_fields(text, MAX_NESTING),
+            Err(_) if text.contains('<') => redact_elements(text),
+            Err(_) if text.trim_end().contains([' ', '\n']) => text.to_owned(),
+            Err(_) => self.form(text),
         }
     }
 
     fn form(&self, form: &str) -> String {
         let pairs = form.split('&').map(|pair| match pair.split_once('=') {
-            Some((name, _)) if is_credential(name) => format!("{name}={REDACTED}"),
+            Some((name, _)) if is_credential(&percent_decode_str(name).decode_utf8_lossy()) => {
+                format!("{name}={REDACTED}")
+            }
             Some((name, value)) => format!("{name}={}", self.secrets(value)),
             None => pair.to_owned(),
         });
@@ -122,18 +150,6 @@ fn redact_passwords(text: &str) -> String {
     }
     masked.push_str(&text[copied..]);
     masked
-}
-
-/// Redacts each part of a multipart form that is named like a credential.
-fn redact_parts(form: &str) -> String {
-    let delimiter = format!("\r\n{}", form.lines().next().unwrap_or_default());
-    let redacted = |part: &str| {
-        let (headers, _) = part.split_once("\r\n\r\n")?;
-        let name = headers.split_once("; name=\"")?.1.split('"').next()?;
-        is_credential(name).then(|| format!("{headers}\r\n\r\n{REDACTED}"))
-    };
-    let parts = form.split(&delimiter);
-    Vec::from_iter(parts.map(|it| redacted(it).unwrap_or_else(|| it.to_owned()))).join(&delimiter)
 }
 
 /// Redacts the text of each XML element that is named like a credential, unless the element has
@@ -217,6 +233,21 @@ mod tests {
         let head = "--b\r\nContent-Disposition: form-data; name=";
         let form = |it| format!("{head}\"password\"\r\n\r\n{it}\r\n{head}\"n\"\r\n\r\n5\r\n--b--");
         assert_eq!(Masks::default().body(&form("a\r\nb")), form(REDACTED));
+    }
+
+    #[test]
+    fn credentials_are_found_in_single_parts_and_under_encoded_names() {
+        let head = "Content-Disposition: form-data; name=";
+        for text in [
+            format!("{head}\"password\"\r\n\r\nhidden"),
+            format!("{head}\"meta\"\r\n\r\n{{\"password\":\"hidden\"}}"),
+            "user%5Bpassword%5D=hidden&n=5".to_owned(),
+        ] {
+            assert_eq!(
+                Masks::default().body(&text),
+                text.replace("hidden", REDACTED)
+            );
+        }
     }
 
     #[test]

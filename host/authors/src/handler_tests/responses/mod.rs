@@ -182,18 +182,22 @@ mod tests {
     }
 
     #[test]
-    fn a_new_placeholder_gets_a_warning() {
-        let binary = |byte: u8| WholeRequest {
-            body: vec![0xff, byte].into(),
-            ..request()
+    fn a_new_placeholder_gets_a_warning_unless_it_is_a_boundary() {
+        let warnings = |bodies: [&'static [u8]; 2]| {
+            let [first, second] = bodies.map(|it| WholeRequest {
+                body: it.into(),
+                ..request()
+            });
+            let recorder = outside(Mode::Record, Responses::default());
+            recorder.record_request(&first);
+            let checker = outside(Mode::Loosen, recorder.responses());
+            checker.answer(&second);
+            checker.warnings().len()
         };
-        let recorder = outside(Mode::Record, Responses::default());
-        recorder.record_request(&binary(1));
-        for byte in [1, 2] {
-            let second = outside(Mode::Loosen, recorder.responses());
-            second.answer(&binary(byte));
-            assert_eq!(second.warnings().len(), usize::from(byte == 2));
-        }
+        assert_eq!(warnings([b"\xff1", b"\xff1"]), 0);
+        assert_eq!(warnings([b"\xff1", b"\xff2"]), 1);
+        assert_eq!(warnings([b"--a\r\n1\r\n--a--", b"--b\r\n1\r\n--b--"]), 0);
+        assert_eq!(warnings([b"--a\r\n1\r\n--a--", b"--b\r\n2\r\n--b--"]), 1);
     }
 
     #[test]

@@ -410,6 +410,11 @@ fn values_of(mut text: &str, is_wanted: fn(&str) -> bool) -> impl Iterator<Item 
             let start = &text[text.find(is_in_name)?..];
             text = start.trim_start_matches(is_in_name);
             let name = &start[..start.len() - text.len()];
+            // A nested form field has a name such as `user[password]`.
+            let closed = ["]", "%5D", "%5d"]
+                .iter()
+                .find_map(|it| text.strip_prefix(it));
+            text = closed.unwrap_or(text);
             if text.starts_with(['=', '"', '\\', '>'])
                 && is_wanted(name)
                 && let Some((value, rest)) = field_value(name, text)
@@ -496,4 +501,15 @@ fn split_token(text: &str, mut is_end: impl FnMut(usize, char) -> bool) -> (&str
     let mut characters = text.char_indices();
     let end = characters.find(|&(at, it)| at >= MAX_TOKEN || is_end(at, it));
     text.split_at(end.map_or(text.len(), |(at, _)| at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_nested_form_field_is_recognised_by_its_last_name() {
+        let found = values_of("a[password]=1&a%5Bsecret%5D=2&a[name]=3", is_credential);
+        assert_eq!(Vec::from_iter(found.map(|it| it.1)), ["1", "2"]);
+    }
 }
