@@ -37,7 +37,7 @@ function headersOf(field: string, value: unknown, options: PartOptions): string 
     throw new TypeError(`the filepath "${file}" is not normalised; remove ".", ".." and "//"`);
   }
   const guessed = typeOf(name) ?? typeOf(path) ?? typeOf(file);
-  const fallback = value && typeof value === "object" ? "application/octet-stream" : "";
+  const fallback = value && typeof value === "object" ? Form.DEFAULT_CONTENT_TYPE : "";
   const type = options.contentType || blob?.type || guessed || fallback;
   return (
     `Content-Disposition: form-data; name=${quoted(field)}` +
@@ -47,12 +47,18 @@ function headersOf(field: string, value: unknown, options: PartOptions): string 
 }
 
 export class Form {
+  static readonly LINE_BREAK = "\r\n";
+  static DEFAULT_CONTENT_TYPE = "application/octet-stream";
   /** The content type for each file extension, which build/modules.js supplies. */
   static types: Record<string, string> = {};
 
   readonly #parts: [headers: string, content: Uint8Array | Blob][] = [];
   /** Is public, because callers often read it instead of calling `getBoundary`. */
   _boundary: string | undefined;
+
+  constructor(options?: object) {
+    Object.assign(this, options);
+  }
 
   append(field: string, value: unknown, options?: PartOptions | string): void {
     const given = typeof options === "string" ? { filename: options } : (options ?? {});
@@ -71,11 +77,8 @@ export class Form {
 
   getHeaders(others?: Record<string, unknown>): Record<string, unknown> {
     const entries = Object.entries(others ?? {}).map(([key, it]) => [key.toLowerCase(), it]);
-    return { "content-type": this.#type(), ...Object.fromEntries(entries) };
-  }
-
-  #type(): string {
-    return `multipart/form-data; boundary=${this.getBoundary()}`;
+    const type = `multipart/form-data; boundary=${this.getBoundary()}`;
+    return { "content-type": type, ...Object.fromEntries(entries) };
   }
 
   #chunks(): (Uint8Array | Blob)[] {
@@ -106,7 +109,7 @@ export class Form {
 
   /** Returns the body and its content type, for `fetch`. */
   oncue$encode(): [Blob, string] {
-    return [new Blob(this.#chunks() as BlobPart[]), this.#type()];
+    return [new Blob(this.#chunks() as BlobPart[]), String(this.getHeaders()["content-type"])];
   }
 
   get [Symbol.toStringTag](): string {
