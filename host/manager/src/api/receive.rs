@@ -119,10 +119,10 @@ fn unit_after(sender: &ManagerName, revision: Option<Revision>) -> Unit {
     }
 }
 
-/// Fails if storing `batch` could deliver a message after its expiry.
+/// Fails if storing `batch` could extend the expiry or the delay of a message.
 fn check_current(batch: &Batch, now: Timestamp) -> Result<(), ApiError> {
     let text = "the batch was not stored, because it was delayed and its messages may have \
-        expired; send the batch again";
+        expired or become due; send the batch again";
     match batch.is_outdated(now) {
         true => Err(ApiError::new(Code::StoreBusy, text)),
         false => Ok(()),

@@ -1,5 +1,5 @@
 //! Keeps time in the network, such as a wait for a suspended receiver, from extending the lifetime
-//! of a message.
+//! or the delay of a message.
 //!
 //! Only a certain lower bound of that time is deducted. An estimate could be too long and destroy
 //! live messages, so it only makes the receiver ask for the batch again.
@@ -25,6 +25,13 @@ fn deduct(message: &mut Carried, sent_by: Option<Timestamp>, now: Timestamp) {
     }
 }
 
+impl Carried {
+    /// Returns whether the message has an expiry or a delay that has not elapsed.
+    pub(crate) fn has_countdown(&self) -> bool {
+        self.expiry > Some(0) || self.delay > Some(0)
+    }
+}
+
 impl Transfer {
     /// Deducts the known transit time from the expiry and the delay of each message.
     pub(crate) fn deduct_transit(&mut self, now: Timestamp) {
@@ -42,10 +49,10 @@ impl Transfer {
 }
 
 impl Batch {
-    /// Returns whether the batch must be sent again, because its expiry times may be out of date.
+    /// Returns whether the batch must be sent again, because its durations may be out of date.
     pub(crate) fn is_outdated(&self, now: Timestamp) -> bool {
         self.sent_by.is_none()
             && unusual_transit(self.sent_at, now).is_some()
-            && self.messages.iter().any(|it| it.expiry > Some(0))
+            && self.messages.iter().any(Carried::has_countdown)
     }
 }

@@ -333,7 +333,7 @@ impl Mover {
         self.shared.depth(&self.queue)
     }
 
-    /// Builds the next part. If a message can expire, the part tells the destination its age.
+    /// Builds the next part. If a message has an expiry or a delay, the part gets a send time.
     async fn timed_part(&mut self, record: &Move) -> Result<MoveStep<Cargo>, MoveDelay> {
         let homes = match record.keeps_order {
             true => self.ask(HomeOrder::OutputHomes).await?,
@@ -341,7 +341,7 @@ impl Mover {
         };
         let mut step = self.part(homes.clone())?;
         if let MoveStep::Part(_, cargo) = &step
-            && cargo.messages.iter().any(|it| it.message.expiry.is_some())
+            && cargo.messages.iter().any(|it| it.message.has_countdown())
             && let Some(channel) = self.shared.channels.get(&record.other)
             && channel.progress().stop.is_none()
         {

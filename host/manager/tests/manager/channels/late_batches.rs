@@ -1,6 +1,7 @@
 //! Batches that wait in the network, as they do while the receiver is suspended.
 
 use oncue_manager::contract::port::PutOptions;
+use oncue_store::MessageState;
 
 use super::{Site, pair};
 
@@ -46,31 +47,40 @@ fn idle_time_and_clock_drift_do_not_count_as_time_in_the_network() {
     assert!(!raises_alarm((100 * MINUTE, 110 * MINUTE), 0));
 }
 
+/// Sends a second message with `options`, and asserts that its batch is refused six minutes later.
+fn after_late_batch(options: PutOptions) -> (Site, Site) {
+    let (mut paris, mut berlin) = pair();
+    paris.order("first", &mut berlin);
+    paris.rig.put_with("orders@berlin", "second", options);
+    let (request, handle) = (paris.cut(), berlin.rig.handle.clone());
+    berlin.rig.advance(6 * MINUTE);
+    let late = handle.channels().receive(berlin.rights.clone(), request);
+    let refusal = berlin.rig.drive(late).unwrap_err();
+    assert!(refusal.message.contains("delayed"));
+    (paris, berlin)
+}
+
 #[test]
-fn a_delayed_batch_does_not_extend_or_shorten_an_expiry() {
-    // If no time passes at the sender, the receiver's clock has merely jumped.
-    for (time_at_sender, delay_of_retry, delivered) in
-        [(6 * MINUTE, 0, 1), (0, MINUTE, 2), (0, 6 * MINUTE, 1)]
-    {
-        let (mut paris, mut berlin) = pair();
-        paris.order("first", &mut berlin);
-        let options = PutOptions {
+fn a_late_batch_does_not_extend_or_shorten_an_expiry() {
+    // If only a minute passes at the sender, the receiver's clock has merely jumped.
+    for (minutes_at_sender, minutes_of_retry, delivered) in [(6, 0, 1), (1, 1, 2), (1, 6, 1)] {
+        let (mut paris, mut berlin) = after_late_batch(PutOptions {
             expiry: Some(5 * MINUTE),
             ..PutOptions::default()
-        };
-        paris.rig.put_with("orders@berlin", "second", options);
-        let (request, handle) = (paris.cut(), berlin.rig.handle.clone());
-        berlin.rig.advance(6 * MINUTE);
-        let late = handle.channels().receive(berlin.rights.clone(), request);
-        assert!(
-            berlin
-                .rig
-                .drive(late)
-                .is_err_and(|it| it.message.contains("delayed"))
-        );
-
-        paris.rig.advance(time_at_sender + MINUTE);
-        deliver_late(&mut paris, &mut berlin, delay_of_retry);
+        });
+        paris.rig.advance(minutes_at_sender * MINUTE);
+        deliver_late(&mut paris, &mut berlin, minutes_of_retry * MINUTE);
         assert_eq!(berlin.rig.depth("orders"), delivered);
     }
+}
+
+#[test]
+fn a_late_batch_does_not_extend_a_delay() {
+    let (mut paris, mut berlin) = after_late_batch(PutOptions {
+        delay: Some(10 * MINUTE),
+        ..PutOptions::default()
+    });
+    paris.rig.advance(6 * MINUTE);
+    deliver_late(&mut paris, &mut berlin, 5 * MINUTE);
+    assert_eq!(berlin.rig.browse("orders")[1].state, MessageState::Ready);
 }
