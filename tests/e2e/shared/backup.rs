@@ -87,6 +87,22 @@ fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
     assert_eq!(single.browse("q"), before);
     assert_eq!(single.bodies("q"), ["first", "second"]);
     counts_to(&single, 3);
+    assert_eq!(single.stop(), 0);
+    migrates_again(&other, &format!("{url}?schema=again"));
+}
+
+fn migrates_again(home: &Dirs, url: &str) {
+    expect(home, "backup again --data-dir data", 0, "5 messages");
+    expect(
+        home,
+        &format!("restore again --data-dir data --store {url}"),
+        0,
+        "",
+    );
+    fs::remove_dir_all(home.data().join("store")).unwrap();
+    let host = join(home, url, "b", &STEADY);
+    owner([&host]);
+    assert_eq!(host.bodies("q"), ["first", "second"]);
 }
 
 #[test]
@@ -237,4 +253,7 @@ fn refuses_a_host_of_another_store(database: &Database, url: &str) {
     fs::remove_dir_all(other.data().join("copy")).expect("removed");
     let log = other.try_start(&["--store", url], &[]).err();
     assert!(log.is_some_and(|it| it.contains("a different store")));
+    fs::write(other.data().join("shared-files.json"), "{").expect("written");
+    let log = other.try_start(&["--store", url], &[]).err();
+    assert!(log.is_some_and(|it| it.contains("cannot tell")));
 }

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oncue_access::tokens::Tokens;
+use oncue_access::tokens::shared::was_shared;
 use oncue_postgres::Postgres;
 use oncue_server::Front;
 use oncue_store::cluster::{Database as _, Member, origin_of_copy};
@@ -103,10 +105,8 @@ async fn check_not_replaced(
     data: &Path,
     accepts_loss: bool,
 ) -> Result<(), Failure> {
-    // Only a shared store leaves a versions file, so a directory that has only had a local store
-    // passes.
     let Some(earlier) = saved_file_versions(data) else {
-        return Ok(());
+        return check_unknown_history(data, accepts_loss);
     };
     let found = with_retries(database, |it| it.connect().look()).await?;
     let is_unused = found.lease.epoch == 0 && found.base.is_none() && !found.is_base_begun;
@@ -133,6 +133,29 @@ async fn check_not_replaced(
          copy that another host has, and restore one. To begin with {queues} instead, start once \
          with --accept-loss"
     )))
+}
+
+/// Checks a host that has neither a replica nor a readable record of its last shared store. Fails
+/// if that record is damaged, unless `accepts_loss` is set.
+fn check_unknown_history(data: &Path, accepts_loss: bool) -> Result<(), Failure> {
+    let record = data.join(VERSIONS_FILE);
+    let is_damaged = record.symlink_metadata().is_ok();
+    let problem = format!(
+        "this host cannot tell whether it last used this shared store, because it has no local \
+         copy and \"{record}\" cannot be read",
+        record = record.display()
+    );
+    if is_damaged && !accepts_loss {
+        return Err(invalid(format!(
+            "{problem}. Check --store, because the host brings its tokens and plugins to that \
+             store. Then start once with --accept-loss"
+        )));
+    }
+    // A missing record is no reason to refuse, because release 7d8ea1ea writes none.
+    if is_damaged || was_shared(&Tokens::path(data)) {
+        tracing::warn!("{problem}; it is joining with its tokens and plugins, so check --store");
+    }
+    Ok(())
 }
 
 /// Returns whether the local replica belongs to a different store than the one in the database. If
