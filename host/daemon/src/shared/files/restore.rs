@@ -26,15 +26,15 @@ use crate::store_settings::invalid;
 /// has uploaded its local tokens and plugins to the database, and is empty afterwards.
 const FACT: &str = "restored-backup";
 
-/// The name of the record with the ids of the stores that a restored store continues.
+/// The name of the record with the id of the store that was backed up.
 const SOURCE: &str = "restored-store";
 
 /// Prepares an unused database for the restore of `backup`, by writing the backup's metadata and
-/// access token settings to it. `data` is the data directory in which the restore runs.
+/// access token settings to it.
 ///
 /// # Errors
 /// Fails if the database cannot be written.
-pub fn record_restore(database: &Postgres, backup: &Summary, data: &Path) -> io::Result<()> {
+pub fn record_restore(database: &Postgres, backup: &Summary) -> io::Result<()> {
     // Hosts later use the metadata to check that their local tokens and plugins are at least as new
     // as the backup.
     let (mut files, mut backup) = (Files::new(database), backup.clone());
@@ -42,11 +42,9 @@ pub fn record_restore(database: &Postgres, backup: &Summary, data: &Path) -> io:
         let revoked = std::mem::take(&mut versions.revoked);
         tokens::edit(&mut files, |set| set.add_revoked(revoked))?;
     }
-    // A local store may itself continue the shared store that this data directory last used.
     let shared = backup.shared_files.as_ref().map(|it| it.origin);
-    let shared = shared.or_else(|| Some(saved_file_versions(data)?.origin));
-    let own = backup.contents.next_id.origin;
-    files.record_fact(SOURCE, &format!("{own} {}", shared.unwrap_or(own)), true)?;
+    let source = shared.unwrap_or(backup.contents.next_id.origin);
+    files.record_fact(SOURCE, &source.to_string(), true)?;
     if backup.requires_tokens() {
         tokens::edit(&mut files, TokenSet::require)?;
     }
@@ -73,8 +71,7 @@ pub(in crate::shared) async fn may_be_restore_of(
         // Until a host has supplied the files of a shared store, `admit` makes a stricter check.
         let backup = serde_json::from_str::<Summary>(&pending);
         let is_checked_later = backup.is_ok_and(|it| it.shared_files.is_some());
-        let sources = files.fact(SOURCE)?.unwrap_or_default();
-        Ok(is_checked_later || sources.split(' ').any(|it| it.parse() == Ok(origin)))
+        Ok(is_checked_later || files.fact(SOURCE)? == Some(origin.to_string()))
     })
     .await
 }
@@ -189,7 +186,7 @@ fn is_up_to_date(
         ),
         (Some(_), _) if copy.is_some() || was_shared(&Tokens::path(data)) => (
             "This host's files may be older than the backup, so they could bring back a removed \
-             plugin or a revoked token. They may also belong to another store, so check --store",
+             plugin or a revoked token",
             WAIT,
         ),
         // Without a copy, the host may have left a shared store for the local store in the backup.
