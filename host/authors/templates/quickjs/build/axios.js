@@ -28,6 +28,24 @@ const CHANGES = [
     /throw canceledError;/,
     "throw oncue$$timeout(canceledError, config);",
   ],
+  [
+    "adapters/fetch",
+    "the content type of a form",
+    /headers\.delete\('content-type'\);/,
+    "if (!data.oncue$$encode) $&",
+  ],
+  [
+    "adapters/fetch",
+    "headers with several values",
+    /(?<=headers: )[\w$(]*headers\.normalize\(\).*(?=,)/,
+    "oncue$$requestHeaders($&)",
+  ],
+  [
+    "adapters/fetch",
+    "response headers",
+    /(?<=headers: )[\w$]+\.from\(response\.headers\)/,
+    "oncue$$responseHeaders($&, config)",
+  ],
   ["axios", "getAdapter", /(?<=axios\.getAdapter = )[\w$.]+/, "oncue$$getAdapter($&)"],
   ["defaults/index", "typed arrays as data", /return data\.buffer;/, "return oncue$$bytes(data);"],
   ["defaults/index", "postForm", /platform\.classes\.FormData/, 'require("form-data")'],
@@ -72,9 +90,27 @@ function oncue$getAdapter(get) {
   };
 }
 
+function oncue$imitatesHttp(config) {
+  return !config.oncueIsFetch && !oncue$isFetch(config.adapter);
+}
+
+function oncue$requestHeaders(headers) {
+  for (const [name, value] of Object.entries(headers)) {
+    if (Array.isArray(value)) headers[name] = value.join(/^cookie$/i.test(name) ? "; " : ", ");
+  }
+  return headers;
+}
+
+function oncue$responseHeaders(headers, config) {
+  if (!oncue$imitatesHttp(config)) return headers;
+  if (headers.has("set-cookie")) headers.set("set-cookie", [headers.get("set-cookie")].flat());
+  if (config.decompress !== false) headers.delete("content-encoding", /^((x-)?gzip|deflate)$/i);
+  return headers;
+}
+
 function oncue$reader(resolvers, type) {
   return (response, config) => {
-    const wantsBuffers = !config.oncueIsFetch && !oncue$isFetch(config.adapter);
+    const wantsBuffers = oncue$imitatesHttp(config);
     if (wantsBuffers && type === "arrayBuffer") return response.arrayBuffer().then(Buffer.from);
     if (wantsBuffers && type === "stream") {
       const transform = (chunk, controller) => controller.enqueue(Buffer.from(chunk));

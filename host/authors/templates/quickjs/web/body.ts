@@ -94,8 +94,8 @@ function serialize(body: unknown): [Bytes, string] {
   const encoded = (body as Partial<Form>).oncue$encode?.();
   if (encoded) return [contentOf(encoded[0] as unknown as Blob), encoded[1]];
   const text = String(body);
-  if (/^\[object \w+\]$/.test(text) && typeof body === "object") {
-    throw new TypeError(`the body would be sent as "${text}"; convert it, as with JSON.stringify`);
+  if (/^\[object \w+\](,|$)/.test(text) && typeof body === "object") {
+    throw new TypeError("the body is an object without a text form; convert it to JSON first");
   }
   const type = body instanceof URLSearchParams ? "application/x-www-form-urlencoded" : "text/plain";
   return [encode(text), `${type};charset=UTF-8`];

@@ -109,7 +109,8 @@ export class Form {
 
   /** Returns the body and its content type, for `fetch`. */
   oncue$encode(): [Blob, string] {
-    return [new Blob(this.#chunks() as BlobPart[]), String(this.getHeaders()["content-type"])];
+    const type = Object.entries(this.getHeaders()).find(([name]) => /^content-type$/i.test(name));
+    return [new Blob(this.#chunks() as BlobPart[]), String(type?.[1] ?? "")];
   }
 
   get [Symbol.toStringTag](): string {
