@@ -110,7 +110,7 @@ impl Masks {
                 .1
                 .split('"')
                 .next()?;
-            let value = match is_credential(name) {
+            let value = match is_credential_field(name) {
                 true => REDACTED.to_owned(),
                 false => self.content(value),
             };
@@ -131,14 +131,19 @@ impl Masks {
 
     fn form(&self, form: &str) -> String {
         let pairs = form.split('&').map(|pair| match pair.split_once('=') {
-            Some((name, _)) if is_credential(&percent_decode_str(name).decode_utf8_lossy()) => {
-                format!("{name}={REDACTED}")
-            }
+            Some((name, _)) if is_credential_field(name) => format!("{name}={REDACTED}"),
             Some((name, value)) => format!("{name}={}", self.secrets(value)),
             None => pair.to_owned(),
         });
         pairs.collect::<Vec<_>>().join("&")
     }
+}
+
+/// Returns whether a form field is named like a credential, as `user[password]` and `token[value]`
+/// are.
+fn is_credential_field(name: &str) -> bool {
+    let name = percent_decode_str(name).decode_utf8_lossy();
+    is_credential(name.trim_end_matches("[value]"))
 }
 
 /// Redacts the password of each URL in `text`.
@@ -241,7 +246,7 @@ mod tests {
         for text in [
             format!("{head}\"password\"\r\n\r\nhidden"),
             format!("{head}\"meta\"\r\n\r\n{{\"password\":\"hidden\"}}"),
-            "user%5Bpassword%5D=hidden&n=5".to_owned(),
+            "user%5Bpassword%5D=hidden&token[value]=hidden&n=5".to_owned(),
         ] {
             assert_eq!(
                 Masks::default().body(&text),

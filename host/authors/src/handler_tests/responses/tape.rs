@@ -316,8 +316,8 @@ fn form_parts(exchange: &impl Exchange) -> Option<Vec<&str>> {
         return None;
     };
     let (boundary, _) = body.split_once("\r\n")?;
-    boundary
-        .starts_with("--")
+    // A body that has placeholders of its own is loosened beyond its boundary.
+    (boundary.starts_with("--") && !body.contains(ANY) && !body.contains(WORD))
         .then(|| body.split(boundary).collect())
 }
 
