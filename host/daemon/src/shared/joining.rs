@@ -148,7 +148,7 @@ fn check_unknown_history(data: &Path, accepts_loss: bool) -> Result<(), Failure>
     if is_damaged && !accepts_loss {
         return Err(invalid(format!(
             "{problem}. Check --store, because the host brings its tokens and plugins to that \
-             store. Then start once with --accept-loss"
+             store. Then delete the file, and start the host again"
         )));
     }
     // A missing record is no reason to refuse, because release 7d8ea1ea writes none.

@@ -87,6 +87,7 @@ pub(in crate::commands) fn run(
     if let Some(versions) = &reader.summary().shared_files {
         check_shared_files(context, data, versions);
     }
+    oncue_daemon::forget_shared_store(data);
     BackupInfo::of(&reader).report(context, &format!("restored to \"{}\"", data.display()))?;
     screen.say(
         "backups do not include plugins, tokens or settings; restore those separately, then start \

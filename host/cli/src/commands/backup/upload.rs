@@ -39,7 +39,7 @@ pub(super) fn run(
     }
     let done = build(context, &built, file, reader).and_then(|()| {
         context.screen.progress(|| format!("writing to {database}"));
-        oncue_daemon::record_restore(&database, reader.summary(), data).map_err(failed)?;
+        oncue_daemon::record_restore(&database, reader.summary()).map_err(failed)?;
         upload(&built, &database)
     });
     // If removal fails, the next restore removes the directory.

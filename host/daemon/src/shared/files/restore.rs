@@ -186,7 +186,7 @@ fn is_up_to_date(
         ),
         (Some(_), _) if copy.is_some() || was_shared(&Tokens::path(data)) => (
             "This host's files may be older than the backup, so they could bring back a removed \
-             plugin or a revoked token",
+             plugin or a revoked token. They may also belong to another store, so check --store",
             WAIT,
         ),
         // Without a copy, the host may have left a shared store for the local store in the backup.
