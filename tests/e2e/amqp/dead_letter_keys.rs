@@ -52,6 +52,11 @@ fn choosing_the_keys_of_dead_letters_needs_publish_on_their_exchange() {
     assert_eq!(shop.drain("jobs-fixed"), ["fixed"]);
     trusted.publish("", "jobs", &with("CC", "jobs.refund"), "trusted");
     assert_eq!(trusted.drain("jobs"), ["trusted"]);
+
+    shop.publish("amq.fanout", "", &with("BCC", "refund"), "refused");
+    assert_eq!(shop.declare("jobs", Kind::Passive).unwrap_err().code, 403);
+    trusted.publish("amq.fanout", "", &with("BCC", "refund"), "bound");
+    assert_eq!(trusted.drain("jobs"), ["bound"]);
 }
 
 #[test]

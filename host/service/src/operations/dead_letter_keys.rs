@@ -92,6 +92,25 @@ impl Session {
         Err(ApiError::new(Code::NotPermitted, text))
     }
 
+    /// Checks that the caller may send a message with `CC` or `BCC` through a named exchange to
+    /// `queues`. One key that matches a binding carries all the others along.
+    #[cold]
+    pub(super) fn check_copy_keys(&self, queues: &[QueueName]) -> Result<()> {
+        let Some(right) = queues
+            .iter()
+            .find_map(|it| self.missing_right_to_choose_keys(it))
+        else {
+            return Ok(());
+        };
+        let text = format!(
+            "token \"{token}\" lacks the right {right}. Ask for it, or publish once for each key \
+             without CC and BCC. A destination queue could dead-letter the message with keys that \
+             its binding does not match",
+            token = self.identity().name
+        );
+        Err(ApiError::new(Code::NotPermitted, text))
+    }
+
     /// Describes the right that the caller lacks to choose the routing keys of the dead letters of
     /// `queue`. Returns `None` if it lacks none, or if those keys are not used.
     fn missing_right_to_choose_keys(&self, queue: &QueueName) -> Option<&'static str> {

@@ -130,10 +130,14 @@ impl Session {
             self.require(Right::Put, queue)
                 .inspect_err(|it| failed(self, queue.as_str(), it.code))?;
         }
-        if is_default
-            && routed.has_copy_keys()
+        if routed.has_copy_keys()
             && let Some(sent) = &routed.publish().options.amqp
         {
+            if !is_default {
+                return self
+                    .check_copy_keys(routed.queues())
+                    .inspect_err(|it| failed(self, routed.publish().exchange.as_str(), it.code));
+            }
             // Each copy keeps all the keys, even those that name no queue.
             for queue in routed.queues() {
                 self.check_keys_of_message(sent, queue)

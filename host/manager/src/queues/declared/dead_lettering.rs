@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use oncue_core::amqp::{FieldValue, OWN_EXPIRY, Publication};
+use oncue_core::amqp::{BCC, FieldValue, OWN_EXPIRY, Publication};
 use oncue_core::channel::envelope;
 use oncue_core::declared::{Death, DeathReason, Overflow};
 use oncue_core::exchange::{Argument, ExchangeName, Headers, MessageHeaders};
@@ -180,6 +180,10 @@ impl ManagerState {
         let Some(sent) = header.amqp.as_ref().filter(|it| !it.exchange().is_empty()) else {
             return false;
         };
+        // This marks a dead letter whose `CC` no longer routes it (see `Death::republish`).
+        if has_history(header) && sent.header(BCC) == Some(FieldValue::Array(Vec::new())) {
+            return false;
+        }
         let (keys, headers) = (sent.all_routing_keys(), LetterHeaders(header));
         let route = |exchange: &str, key: &str| {
             let exchange = ExchangeName::new(exchange).ok()?;

@@ -100,7 +100,8 @@ impl Loss {
             }
             Self::NoQueue => {
                 "bind a queue to the dead-letter exchange, and make sure that the queue accepts \
-                 the messages. The binding must match the dead letters' routing key"
+                 the messages. The binding must match the dead letters' routing key. With the \
+                 default exchange, check the keys in CC and BCC too"
             }
             Self::Cycle | Self::OnlyCycle => {
                 "change the dead-letter routing key or the exchange's bindings to remove the loop"
