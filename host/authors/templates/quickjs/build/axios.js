@@ -19,7 +19,7 @@ const CHANGES = [
   [
     "adapters/fetch",
     "the options for redirects, agents and compression",
-    /\b(_?fetch)\((?=request\b|url, resolvedOptions\b)/g,
+    /\b(_?fetch)\((?=request\b)/g,
     "oncue$$sender($1, config)(",
   ],
   [
@@ -96,7 +96,9 @@ function oncue$imitatesHttp(config) {
 
 function oncue$requestHeaders(headers) {
   for (const [name, value] of Object.entries(headers)) {
-    if (Array.isArray(value)) headers[name] = value.join(/^cookie$/i.test(name) ? "; " : ", ");
+    if (!Array.isArray(value)) continue;
+    if (value.length === 0) delete headers[name];
+    else headers[name] = value.join(/^cookie$/i.test(name) ? "; " : ", ");
   }
   return headers;
 }
@@ -149,8 +151,27 @@ function oncue$sender(send, config) {
     }
     if (isCrossOrigin) for (const name of sensitive) headers.delete(name);
   };
-  const oncueHooks = { keepCompressed: config.decompress === false, onRedirect };
-  return (input, options) => send(input, { ...options, oncueHooks });
+  const singleValued = oncue$imitatesHttp(config) ? ["age", "authorization", "content-length",
+    "content-type", "etag", "expires", "last-modified", "location", "retry-after", "server"] : [];
+  const oncueHooks = { keepCompressed: config.decompress === false, onRedirect, singleValued };
+  return (request, options) => {
+    const { data } = config, { headers } = request, url = new URL(request.url);
+    if (headers.has("host") && new URL("//" + headers.get("host"), url).host !== url.host) {
+      fail("ERR_NOT_SUPPORT", "the header Host must match the URL; put the server in the URL");
+    }
+    if (config.paramsSerializer && url.hash && !String(config.url).includes("#")) {
+      fail("ERR_NOT_SUPPORT", "a # would cut the query short; make paramsSerializer encode it");
+    }
+    if (oncue$imitatesHttp(config) && data instanceof Blob && data.size > 0) {
+      headers.set("content-type", data.type || "application/octet-stream");
+    } else if (oncue$imitatesHttp(config) && typeof data === "string") {
+      if (config.headers?.get && !config.headers.get("content-type")) headers.delete("content-type");
+    }
+    return send(request, { ...options, oncueHooks }).then((response) => {
+      request.res = { responseUrl: response.url };
+      return response;
+    });
+  };
 }
 
 // axios would send all the memory behind a view, which can include other data.

@@ -6,7 +6,7 @@ import { URL } from "../url.js";
 import { Content, contentOfBody } from "./body.ts";
 import { type Bytes, decode } from "./bytes.ts";
 import { gunzip, inflate } from "./compression.ts";
-import { Headers } from "./headers.ts";
+import { Headers, keepFirstValue } from "./headers.ts";
 import { Request, type RequestInit } from "./request.ts";
 import { REDIRECTS, Response, WITHOUT_BODY, withFacts } from "./response.ts";
 import { type Outgoing, send } from "./transport.ts";
@@ -20,6 +20,8 @@ type Hop = Outgoing & { headers: Headers };
 /** The options of axios that standard `fetch` cannot express. build/axios.js passes them. */
 interface Hooks {
   keepCompressed?: boolean;
+  /** The response headers of which only the first value is kept. */
+  singleValued?: string[];
   /** Is called before a redirect is followed, and may change the headers or throw. */
   onRedirect?(headers: Headers, count: number, isCrossOrigin: boolean): void;
 }
@@ -94,6 +96,7 @@ async function follow(request: Request, hooks: Hooks = {}): Promise<Response> {
   for (let redirects = 0; ; redirects++) {
     const { status, headers: fields, body } = await send(hop, signal);
     const headers = new Headers(fields);
+    for (const name of hooks.singleValued ?? []) keepFirstValue(headers, name);
     const location = REDIRECTS.includes(status) ? headers.get("location") : null;
     if (location === null || request.redirect === "manual") {
       const encodings = hooks.keepCompressed ? "" : (headers.get("content-encoding") ?? "");

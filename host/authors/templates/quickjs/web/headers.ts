@@ -21,8 +21,15 @@ function checkedValue(name: string, value: string): string {
   return trimmed;
 }
 
+/** Removes all but the first value of a header, whose name must be in lower case. */
+export let keepFirstValue: (headers: Headers, name: string) => void;
+
 export class Headers {
   readonly #values = new Map<string, string[]>();
+
+  static {
+    keepFirstValue = (headers, name) => void headers.#values.get(name)?.splice(1);
+  }
 
   constructor(init: HeadersInit = []) {
     if (init instanceof Headers) {
