@@ -123,7 +123,7 @@ impl HttpExchange {
         };
         let request_body = match text_of(&request.body) {
             Some(text) if text.is_empty() => Value::Null,
-            Some(text) if text.len() <= MAX_INLINE => text.into(),
+            Some(text) if text.len() <= MAX_INLINE => with_fixed_boundary(text).into(),
             _ => match &parts_of(&request.body)[..] {
                 [whole] => digest_of(whole).into(),
                 parts => parts.iter().copied().map(digest_of).collect(),
@@ -209,6 +209,21 @@ impl HttpExchange {
             self.body = InputBody::of(&masked);
         }
     }
+}
+
+/// Replaces the boundary of a multipart body, because it is random.
+fn with_fixed_boundary(body: String) -> String {
+    let Some((line, rest)) = body.split_once("\r\n") else {
+        return body;
+    };
+    let delimiter = format!("\r\n{line}");
+    if !line.starts_with("--") || !rest.trim_end().ends_with(&format!("{delimiter}--")) {
+        return body;
+    }
+    format!(
+        "--boundary\r\n{}",
+        rest.replace(&delimiter, "\r\n--boundary")
+    )
 }
 
 /// Splits a multipart body at its boundary, which is random and must not affect a digest. Any other

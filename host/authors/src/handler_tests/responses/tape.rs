@@ -296,29 +296,14 @@ fn loosen_arguments<E: Exchange>(recorded: &mut E, request: &E) -> Option<String
     if matches_all(recorded.arguments(), request.arguments()) {
         return None;
     }
-    let is_same_form = form_parts(recorded).is_some_and(|it| Some(it) == form_parts(request));
     for (old, new) in recorded.arguments_mut().iter_mut().zip(request.arguments()) {
         *old = loosen(old, new);
-    }
-    if is_same_form {
-        return None;
     }
     Some(format!(
         "a request differed between two runs, so {RESPONSES} has placeholders for parts that the \
          test will not check; make sure that they hide nothing important: {pattern}",
         pattern = describe(recorded)
     ))
-}
-
-/// Returns a multipart body without its random boundary.
-fn form_parts(exchange: &impl Exchange) -> Option<Vec<&str>> {
-    let [Value::String(body)] = exchange.arguments() else {
-        return None;
-    };
-    let (boundary, _) = body.split_once("\r\n")?;
-    // A body that has placeholders of its own is loosened beyond its boundary.
-    (boundary.starts_with("--") && !body.contains(ANY) && !body.contains(WORD))
-        .then(|| body.split(boundary).collect())
 }
 
 /// Returns a pattern that matches both values. Only the words that differ become wildcards, so that
