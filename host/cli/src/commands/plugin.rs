@@ -48,7 +48,7 @@ pub(super) fn run(context: &Context, command: &PluginCommand) -> Result<(), Fail
 fn list(context: &Context) -> Result<(), Failure> {
     let answer = context.client.list("plugins", &[], None)?;
     let none = "the host has no plugins yet; copy a WebAssembly component (.wasm) into the \
-        plugins directory";
+        plugins directory, or see \"oncue alarms\" if one is already there";
     context.present(&answer, |page: PluginsPage| {
         warn_of_queues(context, &page.plugins);
         context.screen.table(&table(page), none)
