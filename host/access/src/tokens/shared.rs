@@ -159,16 +159,13 @@ pub fn is_lost(path: &Path) -> bool {
 }
 
 /// Removes the `revoked` tokens from the tokens file at `path`, and returns the names of the
-/// removed tokens.
+/// removed tokens. Also saves the revocations, for a later return to a shared store.
 ///
 /// Each entry in `revoked` is the last 16 hexadecimal digits of a token's hash.
 ///
 /// # Errors
 /// Fails if the file cannot be read or written.
 pub fn remove_revoked(path: &Path, revoked: &BTreeSet<String>) -> Result<Vec<String>, TokensError> {
-    if revoked.is_empty() {
-        return Ok(Vec::new());
-    }
     let _lock = lock(path)?;
     let all = Tokens::read(path)?.map(|it| it.written());
     let (removed, kept): (Vec<TokenEntry>, Vec<TokenEntry>) = all
@@ -178,6 +175,9 @@ pub fn remove_revoked(path: &Path, revoked: &BTreeSet<String>) -> Result<Vec<Str
     if !removed.is_empty() {
         replace(path, &text_of(kept))?;
     }
+    let mut set = remembered(path).ok().flatten().unwrap_or_default();
+    set.add_revoked(revoked.clone());
+    remember(path, &set)?;
     Ok(removed.into_iter().map(|it| it.name).collect())
 }
 
@@ -354,5 +354,19 @@ impl Local {
                  the shared store, so it is still valid; to remove it, use \"oncue token revoke\""
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restored_revocations_reach_the_next_shared_store() {
+        let data = tempfile::tempdir().unwrap();
+        let (path, revoked) = (Tokens::path(data.path()), BTreeSet::from(["0".repeat(16)]));
+        remove_revoked(&path, &revoked).unwrap();
+        let merged = Local::read(&path).unwrap().merge(&TokenSet::default());
+        assert_eq!(merged.revoked, revoked);
     }
 }

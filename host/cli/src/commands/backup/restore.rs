@@ -87,7 +87,6 @@ pub(in crate::commands) fn run(
     if let Some(versions) = &reader.summary().shared_files {
         check_shared_files(context, data, versions);
     }
-    oncue_daemon::forget_shared_store(data);
     BackupInfo::of(&reader).report(context, &format!("restored to \"{}\"", data.display()))?;
     screen.say(
         "backups do not include plugins, tokens or settings; restore those separately, then start \
@@ -113,6 +112,7 @@ pub(in crate::commands) fn run(
 /// host's tokens and plugins may be older than the backup.
 fn check_shared_files(context: &Context, data: &Path, versions: &FileVersions) {
     let path = Tokens::path(data);
+    let had_shared_tokens = was_shared(&path);
     match remove_revoked(&path, &versions.revoked) {
         Ok(names) => {
             for name in names {
@@ -132,7 +132,7 @@ fn check_shared_files(context: &Context, data: &Path, versions: &FileVersions) {
             );
         }
     }
-    if was_shared(&path) && !saved_file_versions(data).is_some_and(|it| it.covers(versions)) {
+    if had_shared_tokens && !saved_file_versions(data).is_some_and(|it| it.covers(versions)) {
         let _ = writeln!(
             io::stderr(),
             "warning: this host's tokens and plugins may be older than the backup; check the \
