@@ -99,7 +99,8 @@ async fn is_of_other_store(database: &Postgres, copy: &Path) -> Result<bool, Fai
 /// Fails if this host used a shared store before, but the database is now empty or holds a
 /// different store. Call this if the host has no local replica.
 ///
-/// A restore of the earlier store passes. With `accepts_loss`, the failure is only a warning.
+/// A restore of the host's last shared or local store passes. With `accepts_loss`, the failure is
+/// only a warning.
 async fn check_not_replaced(
     database: &Postgres,
     data: &Path,
@@ -110,9 +111,9 @@ async fn check_not_replaced(
     };
     let found = with_retries(database, |it| it.connect().look()).await?;
     let is_unused = found.lease.epoch == 0 && found.base.is_none() && !found.is_base_begun;
-    if found.origin == earlier.origin
-        || (!is_unused && may_be_restore_of(database, earlier.origin).await?)
-    {
+    let mut own = vec![earlier.origin];
+    own.extend(crate::store_ids::latest(data));
+    if found.origin == earlier.origin || (!is_unused && may_be_restore_of(database, own).await?) {
         return Ok(());
     }
     let (what, queues) = match is_unused {
@@ -142,7 +143,7 @@ fn check_unknown_history(data: &Path, accepts_loss: bool) -> Result<(), Failure>
     let is_damaged = record.symlink_metadata().is_ok();
     let problem = format!(
         "this host cannot tell whether it last used this shared store, because it has no local \
-         copy and \"{record}\" cannot be read",
+         copy and \"{record}\" is missing or damaged",
         record = record.display()
     );
     if is_damaged && !accepts_loss {
@@ -153,7 +154,7 @@ fn check_unknown_history(data: &Path, accepts_loss: bool) -> Result<(), Failure>
     }
     // A missing record is no reason to refuse, because release 7d8ea1ea writes none.
     if is_damaged || was_shared(&Tokens::path(data)) {
-        tracing::warn!("{problem}; it is joining with its tokens and plugins, so check --store");
+        tracing::warn!("{problem}; check --store, and check the tokens and plugins once it joins");
     }
     Ok(())
 }

@@ -34,7 +34,7 @@ use tokio::task::{block_in_place, spawn_blocking};
 pub use self::files::restore::record_restore;
 pub(crate) use self::files::versions::VERSIONS_FILE;
 use self::files::versions::VersionTracker;
-pub use self::files::versions::{forget_shared_store, saved_file_versions};
+pub use self::files::versions::saved_file_versions;
 use self::files::{SharedFiles, SharedTokens, restore};
 use self::lost_commits::is_copy_at_risk;
 use super::capacity::TaskRuntime;

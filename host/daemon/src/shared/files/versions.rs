@@ -29,12 +29,6 @@ pub fn saved_file_versions(data: &Path) -> Option<FileVersions> {
     serde_json::from_slice(&fs::read(data.join(VERSIONS_FILE)).ok()?).ok()
 }
 
-/// Forgets the shared store that `data` last used, because a local store has replaced it.
-pub fn forget_shared_store(data: &Path) {
-    // If the file remains, the host needs `--accept-loss` to join another shared store.
-    let _ = fs::remove_file(data.join(VERSIONS_FILE));
-}
-
 pub(in crate::shared) struct VersionTracker {
     data: PathBuf,
     member: Arc<Member>,
