@@ -65,7 +65,9 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
         tracing::warn!("{warning}");
     }
     put_back::record(&home.data);
-    store_ids::record(&home.data, store.next_id().origin);
+    let origin = store.next_id().origin;
+    store_ids::record(&home.data, origin);
+    crate::shared::note_local_store(&home.data, origin);
     Ok(Arc::new(store))
 }
 

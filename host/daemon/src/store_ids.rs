@@ -61,11 +61,6 @@ pub(crate) fn record(data: &Path, id: u32) {
     }
 }
 
-/// Returns the id of the last local store on which a host ran in `data`.
-pub(crate) fn latest(data: &Path) -> Option<u32> {
-    read(&data.join(FILE)).ids.first().copied()
-}
-
 /// Configures `options` so that opening the store fails if it has been replaced with an older copy
 /// or an earlier store.
 ///

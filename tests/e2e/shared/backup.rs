@@ -88,10 +88,11 @@ fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
     assert_eq!(single.bodies("q"), ["first", "second"]);
     counts_to(&single, 3);
     assert_eq!(single.stop(), 0);
-    migrates_again(&other, &format!("{url}?schema=again"));
+    migrates_again(&other, &url);
 }
 
-fn migrates_again(home: &Dirs, url: &str) {
+fn migrates_again(home: &Dirs, retired: &str) {
+    let url = &format!("{retired}?schema=again");
     expect(home, "backup again --data-dir data", 0, "5 messages");
     expect(
         home,
@@ -100,6 +101,8 @@ fn migrates_again(home: &Dirs, url: &str) {
         "",
     );
     fs::remove_dir_all(home.data().join("store")).unwrap();
+    let log = home.try_start(&["--store", retired], &[]).err();
+    assert!(log.is_some_and(|it| it.contains("a different store")));
     let host = join(home, url, "b", &STEADY);
     owner([&host]);
     assert_eq!(host.bodies("q"), ["first", "second"]);

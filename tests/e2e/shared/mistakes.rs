@@ -158,7 +158,7 @@ fn a_host_without_its_copy_creates_another_store_only_with_accept_loss() {
     for _ in 0..2 {
         let refused = home.try_start(&["--store", &typo], &[]);
         let log = refused.err().expect("refused");
-        assert!(log.contains("last used with a shared store"), "{log}");
+        assert!(log.contains("used with a store before"), "{log}");
     }
     hosts::owner([&join(&home, &typo, "a", &["--accept-loss"])]);
 }

@@ -99,8 +99,7 @@ async fn is_of_other_store(database: &Postgres, copy: &Path) -> Result<bool, Fai
 /// Fails if this host used a shared store before, but the database is now empty or holds a
 /// different store. Call this if the host has no local replica.
 ///
-/// A restore of the host's last shared or local store passes. With `accepts_loss`, the failure is
-/// only a warning.
+/// A restore of the host's last store passes. With `accepts_loss`, the failure is only a warning.
 async fn check_not_replaced(
     database: &Postgres,
     data: &Path,
@@ -111,9 +110,9 @@ async fn check_not_replaced(
     };
     let found = with_retries(database, |it| it.connect().look()).await?;
     let is_unused = found.lease.epoch == 0 && found.base.is_none() && !found.is_base_begun;
-    let mut own = vec![earlier.origin];
-    own.extend(crate::store_ids::latest(data));
-    if found.origin == earlier.origin || (!is_unused && may_be_restore_of(database, own).await?) {
+    if found.origin == earlier.origin
+        || (!is_unused && may_be_restore_of(database, earlier.origin).await?)
+    {
         return Ok(());
     }
     let (what, queues) = match is_unused {
@@ -121,7 +120,7 @@ async fn check_not_replaced(
         false => ("a different store", "that store's queues"),
     };
     let fact = format!(
-        "data directory \"{directory}\" was last used with a shared store, but there is {what} in \
+        "data directory \"{directory}\" has been used with a store before, but there is {what} in \
          {database}",
         directory = data.display()
     );

@@ -32,9 +32,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::{block_in_place, spawn_blocking};
 
 pub use self::files::restore::record_restore;
-pub(crate) use self::files::versions::VERSIONS_FILE;
 use self::files::versions::VersionTracker;
 pub use self::files::versions::saved_file_versions;
+pub(crate) use self::files::versions::{VERSIONS_FILE, note_local_store};
 use self::files::{SharedFiles, SharedTokens, restore};
 use self::lost_commits::is_copy_at_risk;
 use super::capacity::TaskRuntime;

@@ -58,10 +58,10 @@ pub(super) fn admit_all(files: &mut Files) -> io::Result<()> {
     files.record_fact(FACT, "", true)
 }
 
-/// Returns whether the store in `database` may be a restore of a store with one of these `ids`.
+/// Returns whether the store in `database` may be a restore of the store with the id `origin`.
 pub(in crate::shared) async fn may_be_restore_of(
     database: &Postgres,
-    ids: Vec<u32>,
+    origin: u32,
 ) -> Result<bool, Failure> {
     with_retries(database, move |it| {
         let mut files = Files::new(&it);
@@ -71,8 +71,7 @@ pub(in crate::shared) async fn may_be_restore_of(
         // Until a host has supplied the files of a shared store, `admit` makes a stricter check.
         let backup = serde_json::from_str::<Summary>(&pending);
         let is_checked_later = backup.is_ok_and(|it| it.shared_files.is_some());
-        let source = files.fact(SOURCE)?.and_then(|it| it.parse().ok());
-        Ok(is_checked_later || source.is_some_and(|it| ids.contains(&it)))
+        Ok(is_checked_later || files.fact(SOURCE)? == Some(origin.to_string()))
     })
     .await
 }

@@ -29,6 +29,20 @@ pub fn saved_file_versions(data: &Path) -> Option<FileVersions> {
     serde_json::from_slice(&fs::read(data.join(VERSIONS_FILE)).ok()?).ok()
 }
 
+/// Records that a host which used a shared store now runs on the local store `origin`. The shared
+/// store is outdated from then on, so the host must not return to it by accident.
+pub(crate) fn note_local_store(data: &Path, origin: u32) {
+    if saved_file_versions(data).is_some_and(|it| it.origin != origin) {
+        save(
+            data,
+            &FileVersions {
+                origin,
+                ..FileVersions::default()
+            },
+        );
+    }
+}
+
 pub(in crate::shared) struct VersionTracker {
     data: PathBuf,
     member: Arc<Member>,
