@@ -50,13 +50,18 @@ fn choosing_the_keys_of_dead_letters_needs_publish_on_their_exchange() {
     shop.publish("", "jobs-fixed", &with("CC", "jobs.refund"), "fixed");
     assert_eq!(shop.drain("jobs"), ["plain"]);
     assert_eq!(shop.drain("jobs-fixed"), ["fixed"]);
-    trusted.publish("", "jobs", &with("CC", "jobs.refund"), "trusted");
-    assert_eq!(trusted.drain("jobs"), ["trusted"]);
-
-    shop.publish("amq.fanout", "", &with("BCC", "refund"), "refused");
-    assert_eq!(shop.declare("jobs", Kind::Passive).unwrap_err().code, 403);
-    trusted.publish("amq.fanout", "", &with("BCC", "refund"), "bound");
-    assert_eq!(trusted.drain("jobs"), ["bound"]);
+    // Extra keys can pass further dead-letter exchanges, so they need `put` on all queues.
+    for exchange in ["", "amq.fanout"] {
+        trusted.publish(exchange, "jobs", &with("CC", "jobs.refund"), "refused");
+        assert_eq!(
+            trusted.declare("jobs", Kind::Passive).unwrap_err().code,
+            403
+        );
+        trusted.publish(exchange, "jobs", &with("CC", "jobs"), "same");
+        assert_eq!(trusted.drain("jobs"), ["same"]);
+        admin.publish(exchange, "jobs", &with("CC", "jobs.refund"), "admin");
+        assert_eq!(admin.drain("jobs"), ["admin"]);
+    }
 }
 
 #[test]

@@ -92,20 +92,38 @@ impl Session {
         Err(ApiError::new(Code::NotPermitted, text))
     }
 
-    /// Checks that the caller may send a message with `CC` or `BCC` through a named exchange to
-    /// `queues`. One key that matches a binding carries all the others along.
+    /// Checks that the caller may send a message with `CC` or `BCC` to `queues`.
+    ///
+    /// One key that matches a binding carries all the others along, through any number of
+    /// dead-letter exchanges. The right to publish to the first of those is therefore not enough.
     #[cold]
-    pub(super) fn check_copy_keys(&self, queues: &[QueueName]) -> Result<()> {
-        let Some(right) = queues
-            .iter()
-            .find_map(|it| self.missing_right_to_choose_keys(it))
-        else {
-            return Ok(());
+    pub(super) fn check_copy_keys(&self, sent: &Publication, queues: &[QueueName]) -> Result<()> {
+        // On the default exchange, other checks cover the keys that name queues.
+        let is_named = !sent.exchange().is_empty();
+        let passes_keys_on = |queue: &QueueName| {
+            let declaration = self
+                .handle()
+                .declared()
+                .declaration(&self.without_own_manager(queue));
+            let exchange = declaration
+                .as_ref()
+                .and_then(|it| it.exchange_for_own_keys());
+            exchange.is_some_and(|it| is_named || !it.is_empty())
+                || (is_named && self.is_elsewhere(queue))
         };
+        if sent
+            .all_routing_keys()
+            .iter()
+            .all(|it| it == sent.routing_key())
+            || !queues.iter().any(passes_keys_on)
+            || self.require_everywhere(Right::Put).is_ok()
+        {
+            return Ok(());
+        }
         let text = format!(
-            "token \"{token}\" lacks the right {right}. Ask for it, or publish once for each key \
-             without CC and BCC. A destination queue could dead-letter the message with keys that \
-             its binding does not match",
+            "token \"{token}\" lacks the right \"put\" on all queues. Publish once for each key \
+             without CC and BCC, or give the destination queues an x-dead-letter-routing-key. A \
+             dead letter could otherwise carry those keys past a binding",
             token = self.identity().name
         );
         Err(ApiError::new(Code::NotPermitted, text))

@@ -379,7 +379,10 @@ fn a_bcc_key_reaches_no_queue_that_the_bindings_exclude() {
             let publication = Publication::new("amq.direct", "work", &properties.encode());
             let mut sent = exchanges::message("amq.direct", "work", "too long");
             sent.options = options_of(publication.unwrap()).unwrap();
-            let is_accepted = exchanges::publish(rig, sent).is_ok();
+            let (handle, is_accepted) = (rig.handle.clone(), overflow == "drop-head");
+            let mut publisher = handle.exchanges().publisher(None);
+            publisher.push(handle.exchanges().route(sent).unwrap());
+            publisher.flush();
             rig.advance(1_000);
             let found = ["pay", "work", "oncue.dead-letter"].map(|it| rig.depth(it) > 0);
             assert_eq!(found, [false, is_allowed, is_accepted && !is_allowed]);
