@@ -213,17 +213,17 @@ impl HttpExchange {
 
 /// Replaces the boundary of a multipart body, because it is random.
 fn with_fixed_boundary(body: String) -> String {
-    let Some((line, rest)) = body.split_once("\r\n") else {
-        return body;
-    };
-    let delimiter = format!("\r\n{line}");
-    if !line.starts_with("--") || !rest.trim_end().ends_with(&format!("{delimiter}--")) {
+    let lines = || body.split("\r\n");
+    let first = lines().find(|it| it.starts_with("--")).unwrap_or_default();
+    if first.is_empty() || !lines().any(|it| it.strip_prefix(first) == Some("--")) {
         return body;
     }
-    format!(
-        "--boundary\r\n{}",
-        rest.replace(&delimiter, "\r\n--boundary")
-    )
+    let fixed = lines().map(|line| match line.strip_prefix(first) {
+        Some("") => "--boundary",
+        Some("--") => "--boundary--",
+        _ => line,
+    });
+    Vec::from_iter(fixed).join("\r\n")
 }
 
 /// Splits a multipart body at its boundary, which is random and must not affect a digest. Any other

@@ -95,21 +95,17 @@ impl Masks {
     /// Masks a body, or one part of a multipart body. JSON keeps its formatting.
     pub(super) fn body(&self, text: &str) -> String {
         let text = redact_passwords(&self.secrets(text));
-        let Some(boundary) = text.lines().next().filter(|it| it.starts_with("--")) else {
-            return self.part(&text);
-        };
-        let delimiter = format!("\r\n{boundary}");
-        Vec::from_iter(text.split(&delimiter).map(|it| self.part(it))).join(&delimiter)
+        if !text.contains("form-data;") {
+            return self.content(&text);
+        }
+        Vec::from_iter(text.split("\r\n--").map(|it| self.part(it))).join("\r\n--")
     }
 
     /// Redacts text that may begin with the headers of a form's part.
     fn part(&self, text: &str) -> String {
         let field = text.split_once("\r\n\r\n").and_then(|(headers, value)| {
-            let name = headers
-                .split_once("form-data; name=\"")?
-                .1
-                .split('"')
-                .next()?;
+            let (_, name) = headers.split_once("form-data; name=")?;
+            let name = name.split([';', '\r']).next()?.trim_matches('"');
             let value = match is_credential_field(name) {
                 true => REDACTED.to_owned(),
                 false => self.content(value),
@@ -246,6 +242,7 @@ mod tests {
         for text in [
             format!("{head}\"password\"\r\n\r\nhidden"),
             format!("{head}\"meta\"\r\n\r\n{{\"password\":\"hidden\"}}"),
+            format!("\r\n--b\r\n{head}token\r\n\r\nhidden\r\n--b\r\n{head}n\r\n\r\n5\r\n--b--"),
             "user%5Bpassword%5D=hidden&token[value]=hidden&n=5".to_owned(),
         ] {
             assert_eq!(

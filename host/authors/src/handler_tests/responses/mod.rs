@@ -196,7 +196,10 @@ mod tests {
         };
         assert_eq!(warnings([b"\xff1", b"\xff1"]), 0);
         assert_eq!(warnings([b"\xff1", b"\xff2"]), 1);
-        assert_eq!(warnings([b"--a\r\n1\r\n--a--", b"--b\r\n1\r\n--b--"]), 0);
+        assert_eq!(
+            warnings([b"\r\n--a\r\n1\r\n--a--", b"\r\n--b\r\n1\r\n--b--"]),
+            0
+        );
         assert_eq!(warnings([b"--a\r\n1\r\n--a--", b"--b\r\n2\r\n--b--"]), 1);
     }
 
