@@ -20,7 +20,7 @@ const CHANGES = [
     "adapters/fetch",
     "the options for redirects, agents and compression",
     /\b(_?fetch)\((?=request\b)/g,
-    "oncue$$sender($1, config)(",
+    "oncue$$sender($1, config, url)(",
   ],
   [
     "adapters/fetch",
@@ -125,7 +125,7 @@ function oncue$reader(resolvers, type) {
   };
 }
 
-function oncue$sender(send, config) {
+function oncue$sender(send, config, target) {
   const fail = (code, message) => {
     throw Object.assign(new Error(message), { code });
   };
@@ -159,8 +159,9 @@ function oncue$sender(send, config) {
     if (headers.has("host") && new URL("//" + headers.get("host"), url).host !== url.host) {
       fail("ERR_NOT_SUPPORT", "the header Host must match the URL; put the server in the URL");
     }
-    if (config.paramsSerializer && url.hash && !String(config.url).includes("#")) {
-      fail("ERR_NOT_SUPPORT", "a # would cut the query short; make paramsSerializer encode it");
+    if (config.paramsSerializer && /[#\\t\\r\\n]/.test(String(target).replace(config.url, ""))) {
+      fail("ERR_NOT_SUPPORT", "a #, tab or line break would be cut from the query; " +
+        "make paramsSerializer encode it");
     }
     if (oncue$imitatesHttp(config) && data instanceof Blob && data.size > 0) {
       headers.set("content-type", data.type || "application/octet-stream");

@@ -48,7 +48,7 @@ function decompress(body: Bytes, encodings: string): Bytes {
     .toLowerCase()
     .split(/\s*,\s*/)
     .reverse()) {
-    if (bytes.length === 0 || !/^((x-)?gzip|deflate|br|zstd|compress)$/.test(encoding)) continue;
+    if (bytes.length === 0 || !/^(x-)?(gzip|deflate|br|zstd|compress)$/.test(encoding)) continue;
     try {
       if (!/gzip|deflate/.test(encoding)) throw new Error("only gzip and deflate are supported");
       bytes = (encoding === "deflate" ? inflate : gunzip)(bytes) as Bytes;
