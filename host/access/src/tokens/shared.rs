@@ -363,10 +363,12 @@ mod tests {
 
     #[test]
     fn restored_revocations_reach_the_next_shared_store() {
-        let data = tempfile::tempdir().unwrap();
+        let data = tempfile::tempdir().expect("a directory");
         let (path, revoked) = (Tokens::path(data.path()), BTreeSet::from(["0".repeat(16)]));
-        remove_revoked(&path, &revoked).unwrap();
-        let merged = Local::read(&path).unwrap().merge(&TokenSet::default());
+        remove_revoked(&path, &revoked).expect("saved");
+        let merged = Local::read(&path)
+            .expect("readable")
+            .merge(&TokenSet::default());
         assert_eq!(merged.revoked, revoked);
     }
 }

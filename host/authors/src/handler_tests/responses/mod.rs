@@ -216,7 +216,7 @@ mod tests {
             });
             let (recorder, request) = (outside(Mode::Record, Responses::default()), request());
             recorder.record_outcome(recorder.record_request(&request), &request, &response);
-            let saved = serde_json::from_value(json!(recorder.responses())).unwrap();
+            let saved = serde_json::from_value(json!(recorder.responses())).expect("valid");
             let replayed = outside(Mode::Play, saved).answer(&request);
             let Some(HttpOutcome::Response(replayed)) = replayed else {
                 panic!("{replayed:?}")

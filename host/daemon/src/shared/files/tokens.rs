@@ -317,9 +317,9 @@ mod tests {
 
     #[test]
     fn no_flipped_bit_changes_the_tokens_unnoticed() {
-        let set = parse(br#"{"tokens":[],"revoked":["0123456789abcdef"]}"#).unwrap();
-        let body = checksum::encode(&set).unwrap();
-        assert_eq!(parse(&body).unwrap(), set);
+        let set = parse(br#"{"tokens":[],"revoked":["0123456789abcdef"]}"#).expect("valid");
+        let body = checksum::encode(&set).expect("valid");
+        assert_eq!(parse(&body).expect("valid"), set);
         for bit in 0..body.len() * 8 {
             let mut changed = body.clone();
             changed[bit / 8] ^= 1 << (bit % 8);

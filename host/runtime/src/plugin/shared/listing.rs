@@ -188,7 +188,8 @@ mod tests {
     fn a_changed_file_name_is_detected() {
         let mut listing = Listing::default();
         listing.files.insert("a.toml".to_owned(), Entry::default());
-        let text = String::from_utf8(crate::plugin::checksum::encode(&listing).unwrap()).unwrap();
+        let text = String::from_utf8(crate::plugin::checksum::encode(&listing).expect("JSON"))
+            .expect("UTF-8");
         assert!(Listing::parse(text.as_bytes()).is_ok());
         assert!(Listing::parse(text.replace("a.toml", "c.toml").as_bytes()).is_err());
     }
