@@ -1,7 +1,7 @@
 //! Keeps time in the network, such as a wait for a suspended receiver, from extending the lifetime
 //! or the delay of a message.
 //!
-//! Only a certain lower bound of that time is deducted. An estimate could be too long and destroy
+//! Only a known lower bound of that time is deducted. An estimate could be too long and destroy
 //! live messages, so it only makes the receiver ask for the batch again.
 
 use oncue_core::time::{Millis, Timestamp};

@@ -105,7 +105,7 @@ impl Outside {
         }
     }
 
-    /// Returns a warning for each request that the recording no longer checks in full.
+    /// Returns a warning for each request in which this run has put a placeholder.
     pub(super) fn warnings(&self) -> Vec<String> {
         [self.http.loosened(), self.sql.loosened()].concat()
     }

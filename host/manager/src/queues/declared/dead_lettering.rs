@@ -180,7 +180,7 @@ impl ManagerState {
         let Some(sent) = header.amqp.as_ref().filter(|it| !it.exchange().is_empty()) else {
             return false;
         };
-        // This marks a dead letter whose `CC` no longer routes it (see `Death::republish`).
+        // This marks a dead letter whose `CC` is not used for routing (see `Death::republish`).
         if has_history(header) && sent.header(BCC) == Some(FieldValue::Array(Vec::new())) {
             return false;
         }
