@@ -272,6 +272,8 @@ impl Messages<'_> {
     /// - `message-in-use` if the original must be changed but is in flight.
     /// - `message-in-use` if the original must be changed but is a handler's request. The handler
     ///   would ignore a reply to the copy.
+    /// - `message-in-use` if the original predates a restore or repair, and a handler could repeat
+    ///   its database transaction for the copy.
     /// - `duplicate-key` if the original must be changed, but its key is in use and it is not
     ///   marked as resent.
     /// - `queue-full` if the copy would push a message out of a `drop-head` queue.
@@ -285,6 +287,7 @@ impl Messages<'_> {
         putter: Option<String>,
     ) -> Result<Resend, ApiError> {
         let (id, remove) = (original.header.id, action == OriginalAction::Remove);
+        self.check_needs_no_inbox(queue, original, &copy).await?;
         let mut held = ClaimedMessages::new(self.handle);
         let (mut settle, mut mark_deletion) = (None, None);
         let mut was_marked = is_marked(original);
@@ -339,6 +342,45 @@ impl Messages<'_> {
             put: answer,
             is_additional: was_marked && !answer.repeated,
         })
+    }
+
+    /// Fails if `original` predates a restore or repair, and a handler with `grants.database`
+    /// serves its queue or the queue of `copy`.
+    async fn check_needs_no_inbox(
+        self,
+        queue: &QueueName,
+        original: &Message,
+        copy: &PutRequest,
+    ) -> Result<(), ApiError> {
+        // Accepting a restore does not mean that such a message is unhandled. The operator is told
+        // to keep the handled ones, because the inbox table recognizes their ids.
+        if !self.shared.is_restored(original) {
+            return Ok(());
+        }
+        let first = (original.dead_letter.as_ref()).and_then(|it| it.first.as_ref());
+        let queues = [resend_target(queue, original), &copy.queue];
+        for queue in queues.into_iter().chain(first.map(|it| &it.queue)) {
+            let state = self.shared.queue_state(&self.shared.localized(queue));
+            let Some(process) = state.and_then(|it| it.attributes.load().process.clone()) else {
+                continue;
+            };
+            match self.handle.processes().get(process).await {
+                Ok(process) if process.attributes.grants.database.is_none() => continue,
+                Err(error) if error.code != Code::UnknownProcess => return Err(error),
+                // The grants of a process that is not defined yet are unknown.
+                _ => {}
+            }
+            let text = format!(
+                "message {id} cannot be resent, because it predates a restore or repair of the \
+                 store, and a handler may already have committed a database transaction for it. A \
+                 copy has a new id, so the transaction could run again. Redrive the message if it \
+                 is a dead letter, and otherwise leave it on its queue. If it needs an edit, check \
+                 that the database lacks its changes, then put a new message and remove this one",
+                id = original.header.id
+            );
+            return Err(ApiError::new(Code::MessageInUse, text));
+        }
+        Ok(())
     }
 
     /// Fails if replacing `original` with `copy` would leave a handler without the reply to its

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use oncue_core::code::Code;
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::unit_of_work::Unit;
-use oncue_manager::api::{DeadLetterFilter, Edit};
+use oncue_manager::api::{DeadLetterFilter, Edit, OriginalAction};
 use oncue_store::Store as _;
 use oncue_store::memory::MemoryStore;
 
@@ -66,4 +67,31 @@ fn a_message_in_doubt_is_not_resent_but_its_neighbour_is() {
     let other = bank.rig.browse("out").remove(0).message;
     let copy = (handle.messages()).copy_of(&name("out"), &other, Edit::default());
     assert!(copy.is_ok());
+}
+
+#[test]
+fn acceptance_does_not_allow_a_resend_that_would_bypass_the_inbox() {
+    let refused = Err(Code::MessageInUse);
+    for (served, to, expected) in [
+        ("in", "in", refused),
+        ("in", "retry", refused),
+        ("other", "other", refused),
+        ("other", "in", Ok(())),
+    ] {
+        let mut bank = restored();
+        bank.rig.define("retry", &[]);
+        bank.rig.plugin("teller", super::GRANTS, &[(served, &[])]);
+        bank.define(&[("accept-restore", "00000002")]);
+        let (handle, dead) = (bank.rig.handle.clone(), name(DEAD));
+        let letter = bank.rig.browse(DEAD).remove(0).message;
+        let edit = Edit {
+            to: Some(name(to)),
+            ..Edit::default()
+        };
+        let (messages, remove) = (handle.messages(), OriginalAction::Remove);
+        let copy = messages.copy_of(&dead, &letter, edit).unwrap();
+        let resent = (bank.rig).ask(messages.resend(&dead, &letter, copy, remove, None));
+        assert_eq!(resent.map(drop).map_err(|it| it.code), expected, "{to}");
+        assert_eq!(bank.rig.depth(DEAD), u64::from(expected.is_err()));
+    }
 }
