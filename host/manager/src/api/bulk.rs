@@ -155,8 +155,12 @@ impl Messages<'_> {
             removed: 0,
             damaged: 0,
         };
-        self.shared.claim_overflow(&state).await?;
-        match clear.run().await {
+        let skips_overflow = self.shared.claim_overflow(&state).await?;
+        let mut result = clear.run().await;
+        if skips_overflow && result.is_ok() {
+            result = self.shared.check_overflow_gone(&state);
+        }
+        match result {
             Ok(()) => Ok(clear.removed),
             Err(error) => Err(interrupted(error, queue, clear.removed)),
         }

@@ -236,14 +236,16 @@ impl ManagerState {
 
     /// Schedules any messages beyond the queue's length limit for dead-lettering.
     ///
-    /// Call this before a purge, which would otherwise destroy those messages.
+    /// Call this before a purge, which would otherwise destroy those messages. Returns true if the
+    /// purge must go ahead without waiting for them. It must then end with
+    /// [`Self::check_overflow_gone`].
     ///
     /// # Errors
     /// `queue-moving` or `store-busy` if some of them are still waiting to be dead-lettered.
-    pub(crate) async fn claim_overflow(&self, queue: &Arc<QueueState>) -> Result<(), ApiError> {
+    pub(crate) async fn claim_overflow(&self, queue: &Arc<QueueState>) -> Result<bool, ApiError> {
         let declared = queue.declared.as_deref();
         let Some(declared) = declared.filter(|_| queue.dead_letters_overflow()) else {
-            return Ok(());
+            return Ok(false);
         };
         let (discards, began) = (&declared.pending_discards, self.now());
         let (mut was_blocked, mut awaited) = (false, None);
@@ -252,7 +254,7 @@ impl ManagerState {
             let is_claimed = !self.drop_head(queue) && !was_hidden && !discards.has_grouped();
             // A restart would return claimed messages to a queue that then has room for them.
             if is_claimed && discards.has_reached(*awaited.get_or_insert(discards.begun())) {
-                return Ok(());
+                return Ok(false);
             }
             was_blocked |= self.homes.holds_any_puts();
             self.clock.sleep(BACKLOG_PAUSE).await;
@@ -263,12 +265,7 @@ impl ManagerState {
             if has_unclaimed {
                 self.note_dropped_overflow(queue);
             }
-            if !discards.has_reached(discards.begun()) {
-                tracing::warn!(queue = %queue.name,
-                    "a purge is skipping messages that wait to be dead-lettered. If the host \
-                     restarts before the store accepts them, they return to the queue");
-            }
-            return Ok(());
+            return Ok(true);
         }
         let is_pending = has_unclaimed || awaited.is_some_and(|it| !discards.has_reached(it));
         let (code, cause) = match (was_blocked, is_pending) {
@@ -278,11 +275,31 @@ impl ManagerState {
                 "the store is slow, publishers are busy, or a large group leaves one message at a \
                  time",
             ),
-            (false, false) => return Ok(()),
+            (false, false) => return Ok(false),
         };
         let text = format!(
             "nothing was removed from queue \"{queue}\". Messages beyond its length limit have yet \
              to be dead-lettered, because {cause}; try again later",
+            queue = queue.name
+        );
+        Err(ApiError::new(code, text))
+    }
+
+    /// Fails if messages of the purged `queue` are still waiting to be dead-lettered, because a
+    /// restart would return them to the queue.
+    pub(crate) fn check_overflow_gone(&self, queue: &QueueState) -> Result<(), ApiError> {
+        let discards = queue.declared.as_deref().map(|it| &it.pending_discards);
+        if discards.is_none_or(|it| it.has_reached(it.begun())) {
+            return Ok(());
+        }
+        let (code, state, fix) = match self.store.damaged_messages(&queue.name) {
+            0 => (Code::StoreFull, "full", "Free some space"),
+            _ => (Code::StoreCorrupt, "damaged", "Repair the store"),
+        };
+        let text = format!(
+            "queue \"{queue}\" still has messages beyond its length limit, which cannot be \
+             dead-lettered while the store is {state}. A restart would return them to the queue. \
+             {fix}, and then repeat the request",
             queue = queue.name
         );
         Err(ApiError::new(code, text))

@@ -1,17 +1,24 @@
 //! Deletions and purges during a crash, or while the store is stalled or full.
 
+use std::sync::Arc;
+
+use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue::Integer;
 use oncue_core::declared::Declaration;
-use oncue_manager::ManagerConfig;
+use oncue_core::time::Timestamp;
 use oncue_manager::api::{DeadLetterFilter, SkipReason};
 use oncue_manager::contract::consumer::{Ending, Outcome, Subscribe};
 use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::PutOptions;
+use oncue_manager::{ApiError, ManagerConfig, ManualClock};
 use oncue_store::Store as _;
+use oncue_store::faulty::Faulty;
+use oncue_store::memory::MemoryStore;
 
 use super::{TO_DEFAULT, create, dead_letters_to, declare, is_stored, new_queue};
 use crate::rig::Rig;
 use crate::subscriptions::{deliveries, open};
-use crate::values::name;
+use crate::values::{name, plain};
 
 #[test]
 fn a_restart_finishes_a_deletion_that_a_transaction_relied_on() {
@@ -49,6 +56,41 @@ fn a_second_purge_waits_for_the_first() {
     store.resume();
     assert_eq!(rig.ask(first).unwrap(), 1);
     assert_eq!(rig.ask(second).unwrap(), 0);
+}
+
+/// Purges `q`, and advances the clock for as long as the purge waits.
+fn purge(rig: &mut Rig) -> Result<u64, ApiError> {
+    let (handle, queue, by) = (rig.handle.clone(), name("q"), Connection::default());
+    let mut purge = Box::pin(handle.declared().purge(&queue, &by));
+    loop {
+        match rig.poll(&mut purge) {
+            Some(result) => return result,
+            None => rig.advance(1_000),
+        }
+    }
+}
+
+#[test]
+fn a_purge_on_a_full_store_succeeds_only_once_a_restart_cannot_return_the_overflow() {
+    let memory = Arc::new(MemoryStore::new(1, 1 << 30));
+    let store = Arc::new(Faulty::new(memory.clone()));
+    let clock = Arc::new(ManualClock::new(Timestamp(1_000_000)));
+    let mut rig = Rig::over(ManagerConfig::default(), store.clone(), memory, clock);
+    declare(&mut rig, "dead", &[]);
+    let limit = ("x-max-length", Integer(1));
+    declare(&mut rig, "q", &[TO_DEFAULT, dead_letters_to("dead"), limit]);
+    rig.put("q", "overflow");
+    let handle = rig.handle.clone();
+    let mut put = Box::pin(handle.put(vec![plain("q", "ready")], None));
+    rig.poll(&mut put).unwrap().unwrap();
+    store.set_full(true);
+    let error = purge(&mut rig).unwrap_err();
+    assert_eq!((error.code, error.changed_messages), (Code::StoreFull, 1));
+    store.set_full(false);
+    assert_eq!(purge(&mut rig).unwrap(), 0);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    assert_eq!(rig.depth("q"), 0);
+    assert_eq!(rig.bodies("dead"), ["overflow"]);
 }
 
 #[test]
