@@ -18,6 +18,7 @@ use super::carried_records::combined;
 use super::channel_sender::ChannelSender;
 use super::messages::check_takes;
 use super::overflow::Overflowing;
+use super::returns::Returns;
 use crate::contract::channel::SenderRights;
 use crate::contract::declared::Loss;
 use crate::contract::error::ApiError;
@@ -113,6 +114,7 @@ impl<'a> Arrivals<'a> {
         &mut self,
         batch: &Batch,
         overflowing: &mut Overflowing,
+        returns: &mut Returns,
     ) -> Result<Option<MessageId>, ApiError> {
         // The ages of the messages exclude the time that the batch spent in the network.
         let transit = batch.sent_at.map_or(0, |sent| self.arrival.since(sent));
@@ -137,7 +139,8 @@ impl<'a> Arrivals<'a> {
                 // The message already had a position in its group, which `carried.id` may not show.
                 FirstId::Unknown.store(&mut put.header);
             }
-            match self.direct(&mut put, carried, faults) {
+            let returned = returns.admit(&self.shared.homes, self.from, &put.queue, carried);
+            match self.direct(&mut put, carried, faults, returned.is_some()) {
                 Ok(()) => {}
                 Err(Obstacle::Repeat(repeat)) => {
                     self.repeats.push((carried.id, repeat));
@@ -159,6 +162,10 @@ impl<'a> Arrivals<'a> {
             if carried.expiry == Some(0) {
                 // A declared queue would extend this time, as it does for a publisher's TTL of 0.
                 put.header.expires = Some(self.arrival);
+            }
+            if let Some(count) = returned {
+                let queue = self.shared.localized(&carried.to);
+                returns.record(&self.shared.homes, queue, count);
             }
             self.puts.push(put);
         }
@@ -218,6 +225,7 @@ impl<'a> Arrivals<'a> {
         put: &mut Put,
         carried: &Carried,
         faults: Option<String>,
+        is_returning: bool,
     ) -> Result<(), Obstacle> {
         let target = &put.queue;
         if !self.rights.queues.has(target) {
@@ -229,7 +237,6 @@ impl<'a> Arrivals<'a> {
             );
             return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
         }
-        let is_returning = self.is_returning(target, carried);
         (self.sender().check_names(put, is_returning))
             .map_err(|error| Obstacle::Lasting(DeadLetterReason::NotPermitted, error.message))?;
         let route = self.shared.route(target).map_err(|error| *error)?;
@@ -290,13 +297,6 @@ impl<'a> Arrivals<'a> {
             let ids = self.unchecked.entry(put.queue.clone()).or_default();
             ids.push(put.header.id);
         }
-    }
-
-    /// Returns whether `carried` is a message that a move of `queue` has taken from here to the
-    /// sender.
-    fn is_returning(&self, queue: &QueueName, carried: &Carried) -> bool {
-        let shipped_to = &self.shared.homes.shipped_to;
-        carried.is_stray && !carried.is_new && shipped_to.read().get(queue) == Some(self.from)
     }
 
     /// Accepts a message that returns from a move. No limit applies, because it was here before.

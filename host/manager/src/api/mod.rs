@@ -50,6 +50,7 @@ mod repeatable;
 mod repeats;
 mod resend;
 mod retry;
+mod returns;
 mod salvage;
 mod scan;
 mod search;

@@ -18,6 +18,7 @@ use super::arrival_reports::commit_and_report;
 use super::arrivals::Arrivals;
 use super::handle::Channels;
 use super::overflow::Overflowing;
+use super::returns::Returns;
 use crate::contract::channel::{MAX_CHANNELS, SenderRights, SenderView};
 use crate::contract::error::ApiError;
 use crate::contract::link::encode;
@@ -60,6 +61,8 @@ struct Received {
     /// to the sender includes this number.
     last_dead_letters: u64,
     overflowing: Overflowing,
+    #[serde(skip_serializing_if = "Returns::is_empty")]
+    returns: Returns,
     /// The key at which the incremental cleanup of stale message group records resumes.
     ///
     /// Each record marks a group that is blocked by a dead letter. A few stale records are deleted
@@ -218,7 +221,7 @@ impl Channels<'_> {
         if let Some(batch) = transfer.batch.as_ref().filter(is_next) {
             check_current(batch, shared.now())?;
             row.overflowing.forget_drained(shared);
-            row.cut_at = arrivals.add_all(batch, &mut row.overflowing)?;
+            row.cut_at = arrivals.add_all(batch, &mut row.overflowing, &mut row.returns)?;
             let first = batch.messages.first();
             if let Some(first) = first.filter(|it| Some(it.id) == row.cut_at) {
                 return Ok(Some(TransferAnswer::Full(first.to.clone())));

@@ -13,6 +13,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::trigger::HoldReason;
 use oncue_store::{KnownKey, StoreError};
 use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::route::scoped_key;
@@ -35,6 +36,14 @@ pub(crate) struct Moving {
     pub(crate) askers: BTreeSet<QueueName>,
 }
 
+/// A count of the messages that have left a queue for one manager, or that have returned from it.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Shipment {
+    /// The id of the first of the consecutive moves to that manager.
+    pub(crate) id: u64,
+    pub(crate) messages: u64,
+}
+
 #[derive(Default)]
 pub(crate) struct Homes {
     /// Whether any queue has had a `home` attribute since the host started. The attribute names the
@@ -44,8 +53,8 @@ pub(crate) struct Homes {
     pub(crate) used: AtomicBool,
     pub(crate) moves: RwLock<BTreeMap<QueueName, Moving>>,
     /// The destination of each queue's most recent outgoing move, whether or not the move
-    /// completed.
-    pub(crate) shipped_to: RwLock<BTreeMap<QueueName, ManagerName>>,
+    /// completed, and the messages that have left for it.
+    pub(crate) shipped_to: RwLock<BTreeMap<QueueName, (ManagerName, Shipment)>>,
     /// The queues whose deliveries are suspended after a restore. Each may have moved to another
     /// queue manager since the backup was taken.
     pub(crate) unconfirmed: RwLock<BTreeSet<QueueName>>,

@@ -101,7 +101,11 @@ impl Manager {
         }
         let current = new.current.clone();
         let sent_run = new.settings.as_ref().and_then(|it| it.sent_run);
-        note_shipment(&self.shared, queue, new.shipped_to.clone());
+        note_shipment(
+            &self.shared,
+            queue,
+            new.shipped_to.clone().zip(new.shipment),
+        );
         self.homes.rows.insert(queue.clone(), new);
         let mut moves = self.shared.homes.moves.write();
         let mut before = moves.remove(queue);

@@ -20,7 +20,7 @@ use super::strays::removal;
 use crate::contract::error::ApiError;
 use crate::contract::home::{Agreement, MoveOrder, Shipped};
 use crate::queues::ManagerState;
-use crate::queues::homes::{elsewhere, moving};
+use crate::queues::homes::{Shipment, elsewhere, moving};
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::consumed::consumed_row;
 use crate::scheduler::main_loop::Manager;
@@ -84,7 +84,7 @@ impl Manager {
                 let Some(Agreement { turn, safeguards }) = agreement else {
                     return Ok(at_once(Some(needs)));
                 };
-                row.shipped_to = Some(order.to.clone());
+                row.set_destination(&order.to);
                 row.safeguards = safeguards;
                 let mut settings = MoveSettings::of(&self.cx.catalog, &self.targets, entry);
                 settings.leaves_state = order.leave_state;
@@ -124,6 +124,11 @@ impl Manager {
             if let Some(settings) = &mut row.settings {
                 settings.sent_run = run.or(settings.sent_run);
             }
+            // A move that an earlier release began has already sent messages.
+            let (id, messages) = (record.id, record.messages);
+            let shipment = row.shipment.get_or_insert(Shipment { id, messages });
+            // The destination wrote `part`, so only the messages that were found here count.
+            shipment.messages += held.len() as u64;
             record.parts += 1;
             record.messages += part.len() as u64;
         }

@@ -16,6 +16,7 @@ use super::alarms::Subject;
 use super::context::Context;
 use super::rows::delete_row;
 use crate::contract::home::Shipped;
+use crate::queues::homes::Shipment;
 use crate::queues::{ManagerState, own_name};
 
 mod arriving;
@@ -62,6 +63,9 @@ struct MoveRow {
     awaits_keys: bool,
     /// The destination of the last move, if this manager was the sender.
     shipped_to: Option<ManagerName>,
+    /// The messages that have left for `shipped_to`. No more than these can return from there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shipment: Option<Shipment>,
     /// The source of the latest move that brought messages here, and the time of its last part. No
     /// younger message came with that move.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -82,6 +86,14 @@ struct MoveRow {
 }
 
 impl MoveRow {
+    /// Records the destination of a new outgoing move. If it is unchanged, the count of messages
+    /// continues, because those of the previous move may still be on their way back.
+    fn set_destination(&mut self, to: &ManagerName) {
+        if self.shipped_to.replace(to.clone()).as_ref() != Some(to) {
+            self.shipment = None;
+        }
+    }
+
     /// Returns the record that remains once an incoming move has finished.
     fn opened(self) -> Self {
         Self {
@@ -199,7 +211,7 @@ impl HomeTable {
     }
 }
 
-fn note_shipment(shared: &ManagerState, queue: &QueueName, to: Option<ManagerName>) {
+fn note_shipment(shared: &ManagerState, queue: &QueueName, to: Option<(ManagerName, Shipment)>) {
     let mut shipped_to = shared.homes.shipped_to.write();
     match to {
         Some(to) => shipped_to.insert(queue.clone(), to),

@@ -1,6 +1,8 @@
 //! A cancel removes a message at the source only if the destination will return its copy.
 
 use oncue_manager::contract::home::MoveOrder;
+use oncue_manager::contract::link::encode;
+use oncue_manager::contract::transfer::Transfer;
 
 use super::{A, B, C, Net, cancel, to};
 use crate::values::{name, plain, trapped};
@@ -166,4 +168,36 @@ fn a_message_that_came_from_a_third_manager_does_not_count_as_returning() {
     net.until(|net| net.at[A].depth("q") == 1);
     let header = net.at[A].browse("q").remove(0).message.header;
     assert_eq!(header.put_by.unwrap(), "channel/b");
+}
+
+/// Delivers B's requests, in which every message claims to return with the sender `admin`.
+fn deliver_as_returning(net: &mut Net) {
+    net.poll_tasks(B, 100);
+    let requests = std::mem::take(&mut *net.wires[B].requests.lock());
+    for (to, request, answer) in requests {
+        let mut transfer = Transfer::from_wire(&request).unwrap();
+        for message in transfer.batch.iter_mut().flat_map(|it| &mut it.messages) {
+            (message.is_stray, message.put_by) = (true, Some("admin".to_owned()));
+        }
+        let _ = answer.send(net.deliver(to, encode(&transfer).unwrap()).unwrap());
+    }
+}
+
+#[test]
+fn no_more_messages_count_as_returning_than_have_left() {
+    let mut net = Net::new();
+    let handle = net.at[A].handle.clone();
+    let put = handle.put(vec![plain("q", "m")], Some("app".to_owned()));
+    net.at[A].ask(put).unwrap();
+    for _ in 0..2 {
+        net.order(A, to(B)).unwrap();
+        net.until(|net| net.at[A].depth("q") == 0);
+        assert_eq!(cancel_and_count(&mut net), 1);
+    }
+    net.crash(A);
+    net.at[B].put("q", "forged");
+    (0..100).for_each(|_| deliver_as_returning(&mut net));
+    let stored = net.at[A].browse("q").into_iter();
+    let senders = Vec::from_iter(stored.filter_map(|it| it.message.header.put_by));
+    assert_eq!(senders, ["app", "channel/b"]);
 }
