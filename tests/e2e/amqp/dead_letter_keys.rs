@@ -47,9 +47,18 @@ fn choosing_the_keys_of_dead_letters_needs_publish_on_their_exchange() {
         assert_eq!(shop.declare("jobs", Kind::Passive).unwrap_err().code, 403);
     }
     shop.put("jobs", "plain");
-    shop.publish("", "jobs-fixed", &with("CC", "jobs.refund"), "fixed");
     assert_eq!(shop.drain("jobs"), ["plain"]);
-    assert_eq!(shop.drain("jobs-fixed"), ["fixed"]);
+    // The destination does not matter, because a backout can take the message to `jobs` later.
+    admin.declare("jobs-plain", Kind::Durable).unwrap();
+    admin
+        .bind("jobs-plain", "amq.direct", "jobs-plain")
+        .unwrap();
+    for exchange in ["amq.direct", ""] {
+        let keys = with("BCC", "jobs.refund");
+        trusted.publish(exchange, "jobs-plain", &keys, "refused");
+        let refusal = trusted.declare("jobs-plain", Kind::Passive).unwrap_err();
+        assert_eq!(refusal.code, 403);
+    }
     // Extra keys can pass further dead-letter exchanges, so they need `put` on all queues.
     for exchange in ["", "amq.fanout"] {
         trusted.publish(exchange, "jobs", &with("CC", "jobs.refund"), "refused");

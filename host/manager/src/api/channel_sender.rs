@@ -7,6 +7,7 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::Put;
 
 use super::carried_records::UNVERIFIED;
+use crate::contract::amqp::has_extra_keys;
 use crate::contract::channel::SenderRights;
 use crate::contract::error::ApiError;
 use crate::contract::reply::{self, NO_REQUEST, UNTAGGED};
@@ -23,13 +24,16 @@ impl ChannelSender<'_> {
     /// Replaces the routing keys of `sent` if they name a queue that the sender may not write to.
     ///
     /// The new routing key is the name of the destination queue, `to`. Returns `None` if that name
-    /// is too long for a routing key.
+    /// is too long for a routing key. Extra keys stay only if the sender may write to all queues.
     #[cold]
     pub(super) fn with_permitted_keys(
         &self,
-        sent: Publication,
+        mut sent: Publication,
         to: &QueueName,
     ) -> Option<Publication> {
+        if self.rights.is_restricted && has_extra_keys(&sent) {
+            sent = sent.with_headers(&[(CC, None), (BCC, None)]);
+        }
         // Dead-lettering can later route the message to the queues that its routing keys name,
         // which would bypass the sender's permissions.
         let routes_by_name = self.shared.queue_state(to).is_some_and(|queue| {

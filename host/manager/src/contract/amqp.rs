@@ -189,6 +189,13 @@ fn without_replaced_keys(copy: Publication) -> Publication {
     }
 }
 
+/// Returns whether the `CC` or `BCC` header has a key other than the message's routing key.
+#[must_use]
+pub fn has_extra_keys(sent: &Publication) -> bool {
+    let keys = sent.all_routing_keys();
+    keys.iter().any(|key| key != sent.routing_key())
+}
+
 /// Returns a message's AMQP metadata for an export, without the confidential routing keys in `BCC`
 /// and the idempotency key.
 #[must_use]

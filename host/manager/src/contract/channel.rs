@@ -66,6 +66,8 @@ pub struct SenderRights {
     pub identity: Option<String>,
     /// The queues that the sender may put to. Messages for other queues become dead letters.
     pub queues: VisibleQueues,
+    /// Whether the token lacks the right `transfer` on all queues (`*`).
+    pub is_restricted: bool,
     /// The local queues that the remote queue manager may access on behalf of its clients, with
     /// put, get and browse requests. It needs this access after it has moved a queue here.
     pub forwards: VisibleQueues,

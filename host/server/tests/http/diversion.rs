@@ -2,6 +2,7 @@
 //! exchanges or alternate exchanges.
 
 use oncue_access::identity::{Grants, Role};
+use oncue_core::amqp::{FieldValue, Publication};
 use oncue_core::definition::QUEUE_ATTRIBUTES;
 use serde_json::{Value, json};
 
@@ -251,6 +252,34 @@ async fn importing_a_chosen_routing_key_needs_publish_on_the_dead_letter_exchang
             "dead-letter": {"reason": "rejected", "queue": "jobs"},
         }]});
         let path = "/v1/queues/jobs/import";
+        guarded.json(token, "POST", path, body).await.is(status);
+    }
+}
+
+#[tokio::test]
+async fn importing_several_routing_keys_needs_put_everywhere() {
+    let set = json!({
+        "declared": {"jobs": {"x-dead-letter-exchange": "amq.topic"}},
+        "queue": {"work": {"backout-queue": "jobs"}},
+    });
+    let importer = |put: &str| Grants {
+        put: patterns(&[put]),
+        operate: patterns(&["work"]),
+        publish: patterns(&["amq.direct"]),
+        ..Grants::default()
+    };
+    let (guarded, made) = start(set, ["work", "work", "*"].map(importer)).await;
+    let cases = [("refund", 403), ("work", 200), ("refund", 200)];
+    for (index, (token, (key, status))) in made.iter().zip(cases).enumerate() {
+        let copies = [("CC", Some(FieldValue::Array(vec![key.into()])))];
+        let sent = Publication::routed("amq.direct", "work").expect("short names");
+        let body = json!({"messages": [{
+            "id": format!("00c0ffee000000000000004{index}"),
+            "body": "x",
+            "amqp": sent.with_headers(&copies).to_text(),
+            "dead-letter": {"reason": "rejected", "queue": "work"},
+        }]});
+        let path = "/v1/queues/work/import";
         guarded.json(token, "POST", path, body).await.is(status);
     }
 }

@@ -132,6 +132,7 @@ impl Channels<'_> {
         let of_clients = [Right::Put, Right::Get, Right::Browse];
         let rights = SenderRights {
             identity: self.putter(),
+            is_restricted: !sender.may(Right::Transfer),
             manager: sender.grants.sends_as.clone(),
             forwards: VisibleQueues::by(move |queue| {
                 of_clients.iter().all(|right| sender.may_on(*right, queue))

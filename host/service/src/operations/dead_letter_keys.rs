@@ -11,6 +11,7 @@ use oncue_core::code::Code;
 use oncue_core::exchange::ExchangeName;
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
+use oncue_manager::contract::amqp::has_extra_keys;
 
 use crate::error::Result;
 use crate::session::Session;
@@ -82,48 +83,28 @@ impl Session {
         if sent.all_routing_keys().iter().all(is_allowed) {
             return Ok(());
         }
-        // The error must not name the key, because it could come from the `BCC` header.
         let text = format!(
-            "token \"{token}\" lacks the right {right}. Ask for it, or send a separate message \
-             to each queue. The routing key, CC or BCC header has a key other than the queue's \
-             name, and the queue could dead-letter the message with that key",
+            "token \"{token}\" lacks the right {right}. Ask for it, or put the body as a new \
+             message. The routing key is not the queue's name, and the queue could dead-letter \
+             the message with that key",
             token = self.identity().name
         );
         Err(ApiError::new(Code::NotPermitted, text))
     }
 
-    /// Checks that the caller may send a message with `CC` or `BCC` to `queues`.
+    /// Checks that the caller may store a message with the keys in the `CC` and `BCC` of `sent`.
     ///
-    /// One key that matches a binding carries all the others along, through any number of
-    /// dead-letter exchanges. The right to publish to the first of those is therefore not enough.
+    /// One key that matches a binding carries all the others along, through any later backout,
+    /// forward or dead-letter exchange. The first destination therefore does not matter.
     #[cold]
-    pub(super) fn check_copy_keys(&self, sent: &Publication, queues: &[QueueName]) -> Result<()> {
-        // On the default exchange, other checks cover the keys that name queues.
-        let is_named = !sent.exchange().is_empty();
-        let passes_keys_on = |queue: &QueueName| {
-            let declaration = self
-                .handle()
-                .declared()
-                .declaration(&self.without_own_manager(queue));
-            let exchange = declaration
-                .as_ref()
-                .and_then(|it| it.exchange_for_own_keys());
-            exchange.is_some_and(|it| is_named || !it.is_empty())
-                || (is_named && self.is_elsewhere(queue))
-        };
-        if sent
-            .all_routing_keys()
-            .iter()
-            .all(|it| it == sent.routing_key())
-            || !queues.iter().any(passes_keys_on)
-            || self.require_everywhere(Right::Put).is_ok()
-        {
+    pub(super) fn check_copy_keys(&self, sent: &Publication) -> Result<()> {
+        if !has_extra_keys(sent) || self.require_everywhere(Right::Put).is_ok() {
             return Ok(());
         }
         let text = format!(
-            "token \"{token}\" lacks the right \"put\" on all queues. Publish once for each key \
-             without CC and BCC, or give the destination queues an x-dead-letter-routing-key. A \
-             dead letter could otherwise carry those keys past a binding",
+            "token \"{token}\" lacks the right \"put\" on all queues. Ask for it, or send one \
+             message for each routing key, without CC and BCC. A dead letter could carry the keys \
+             in those headers past a binding",
             token = self.identity().name
         );
         Err(ApiError::new(Code::NotPermitted, text))

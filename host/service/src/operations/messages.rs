@@ -378,6 +378,7 @@ impl Messages<'_> {
     ) -> Result<()> {
         // If the message is dead-lettered later, the broker routes it by these keys without any
         // permission check. The client must therefore be allowed to send to those destinations now.
+        self.check_copy_keys(publication)?;
         if self.is_elsewhere(to) && !self.identity().role.gives(Right::Operate) {
             return self.check_keys_of_message(publication, to);
         }

@@ -133,13 +133,8 @@ impl Session {
         if routed.has_copy_keys()
             && let Some(sent) = &routed.publish().options.amqp
         {
-            self.check_copy_keys(sent, routed.queues())
+            self.check_copy_keys(sent)
                 .inspect_err(|it| failed(self, destination(routed.publish()), it.code))?;
-            // Each copy keeps all the keys, even those that name no queue.
-            for queue in routed.queues().iter().filter(|_| is_default) {
-                self.check_keys_of_message(sent, queue)
-                    .inspect_err(|it| failed(self, queue.as_str(), it.code))?;
-            }
         }
         Ok(())
     }

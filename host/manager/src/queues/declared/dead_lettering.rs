@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use oncue_core::amqp::{BCC, FieldValue, OWN_EXPIRY, Publication};
+use oncue_core::amqp::{FieldValue, OWN_EXPIRY, Publication};
 use oncue_core::channel::envelope;
 use oncue_core::declared::{Death, DeathReason, Overflow};
 use oncue_core::exchange::{Argument, ExchangeName, Headers, MessageHeaders};
@@ -147,13 +147,10 @@ impl ManagerState {
     /// That exchange treats routing keys as queue names, so a key could name a queue that the
     /// publisher may not use.
     pub(crate) fn has_unchecked_keys(&self, queue: &QueueName, message: &Message) -> bool {
-        let header = &message.header;
-        if self.has_unbound_key(queue, header) {
-            return true;
-        }
-        // Other keys are unchecked only if the message reached `queue` after failed attempts or
-        // from a handler. Even then, they are safe if the original exchange routes the message to
+        // The keys are unchecked only if the message reached `queue` after failed attempts or from
+        // a handler. Even then, they are safe if the original exchange routes the message to
         // `queue`, or to every queue that they name.
+        let header = &message.header;
         let is_from_handler = (header.put_by.as_ref()).is_some_and(|by| by.starts_with("process/"));
         if message.dead_letter.is_none() && !is_from_handler {
             return false;
@@ -170,34 +167,6 @@ impl ManagerState {
             .unwrap_or_default();
         let mut named = keys.iter().map(|key| QueueName::from_amqp_address(key));
         !(reached.contains(queue) || named.all(|to| to.is_some_and(|it| reached.contains(&it))))
-    }
-
-    /// Returns whether one of a message's several routing keys names a queue, although the
-    /// message's exchange routes that key neither there nor to `queue`.
-    ///
-    /// With `CC` or `BCC`, one key can match a binding to `queue` and carry any others along.
-    fn has_unbound_key(&self, queue: &QueueName, header: &Header) -> bool {
-        let Some(sent) = header.amqp.as_ref().filter(|it| !it.exchange().is_empty()) else {
-            return false;
-        };
-        // This marks a dead letter whose `CC` is not used for routing (see `Death::republish`).
-        if has_history(header) && sent.header(BCC) == Some(FieldValue::Array(Vec::new())) {
-            return false;
-        }
-        let (keys, headers) = (sent.all_routing_keys(), LetterHeaders(header));
-        let route = |exchange: &str, key: &str| {
-            let exchange = ExchangeName::new(exchange).ok()?;
-            self.destinations(&exchange, &[key], &headers).ok()
-        };
-        let is_unbound = |key: &String| {
-            let named = QueueName::from_amqp_address(key).map(|it| self.localized(&it));
-            named.is_some_and(|named| {
-                let is_bound = |to: &QueueName| [queue, &named].contains(&&self.localized(to));
-                self.may_exist(&named)
-                    && !route(sent.exchange(), key).is_some_and(|it| it.iter().any(is_bound))
-            })
-        };
-        keys.len() > 1 && keys.iter().any(is_unbound)
     }
 
     /// Builds a put that sends a message to the manager's dead-letter queue, because routing it
@@ -241,11 +210,6 @@ impl ManagerState {
         let mut cycle = None;
         if hops > MAX_HOPS || reservations.passed_on > MAX_FAN_OUT_BYTES {
             loss = Some(Loss::TooManyCopies);
-        } else if source.1.declaration.exchange_for_own_keys() == Some("")
-            && self.has_unbound_key(&source.0.name, header)
-        {
-            // Only a message that a full queue refused gets here, because `discard` keeps others.
-            loss = Some(Loss::NoQueue);
         } else if let Some((mut header, mut queues)) =
             self.route_dead_letter(source, header, reason, &mut cycle)
         {

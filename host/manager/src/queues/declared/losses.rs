@@ -100,8 +100,7 @@ impl Loss {
             }
             Self::NoQueue => {
                 "bind a queue to the dead-letter exchange, and make sure that the queue accepts \
-                 the messages. The binding must match the dead letters' routing key. With the \
-                 default exchange, check the keys in CC and BCC too"
+                 the messages. The binding must match the dead letters' routing key"
             }
             Self::Cycle | Self::OnlyCycle => {
                 "change the dead-letter routing key or the exchange's bindings to remove the loop"

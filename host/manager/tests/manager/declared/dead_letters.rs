@@ -1,6 +1,6 @@
 //! Where the messages that a declared queue discards go, and when their loss raises an alarm.
 
-use oncue_core::amqp::{FieldTable, FieldValue, Properties, Publication, TableRef};
+use oncue_core::amqp::FieldValue;
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::exchange::{Argument, Binding, Creator, Destination, ExchangeName};
@@ -12,7 +12,6 @@ use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::routing::{Publish, RoutingChange};
 
 use super::{TO_DEFAULT, bind_to_fanout, dead_letters_to, declare, delete, discarded, loss};
-use crate::exchanges;
 use crate::rig::Rig;
 use crate::values::{name, request};
 
@@ -351,41 +350,4 @@ fn the_priority_of_a_put_is_not_scaled_by_resending_its_dead_letter() {
     let edit = oncue_manager::api::Edit::default();
     let copy = rig.handle.messages().copy_of(&name("b"), &letter, edit);
     assert_eq!(copy.expect("a copy").options.priority, Some(9));
-}
-
-#[test]
-fn a_bcc_key_reaches_no_queue_that_the_bindings_exclude() {
-    for overflow in ["drop-head", "reject-publish-dlx"] {
-        for (copy_to, is_allowed) in [("pay", false), ("audit", true), ("unknown", true)] {
-            let rig = &mut Rig::new();
-            let limit = ("x-max-length-bytes", Integer(1));
-            declare(
-                rig,
-                "q",
-                &[limit, ("x-overflow", Text(overflow)), TO_DEFAULT],
-            );
-            for queue in ["work", "audit", "pay"] {
-                declare(rig, queue, &[]);
-            }
-            for key in ["work", "audit"] {
-                exchanges::bind(rig, "amq.direct", "q", key);
-            }
-            let keys = FieldValue::Array(vec![copy_to.into()]);
-            let table = FieldTable::from_iter([("BCC", keys)]).encode();
-            let properties = Properties {
-                headers: Some(TableRef::new(&table).unwrap()),
-                ..Properties::default()
-            };
-            let publication = Publication::new("amq.direct", "work", &properties.encode());
-            let mut sent = exchanges::message("amq.direct", "work", "too long");
-            sent.options = options_of(publication.unwrap()).unwrap();
-            let (handle, is_accepted) = (rig.handle.clone(), overflow == "drop-head");
-            let mut publisher = handle.exchanges().publisher(None);
-            publisher.push(handle.exchanges().route(sent).unwrap());
-            publisher.flush();
-            rig.advance(1_000);
-            let found = ["pay", "work", "oncue.dead-letter"].map(|it| rig.depth(it) > 0);
-            assert_eq!(found, [false, is_allowed, is_accepted && !is_allowed]);
-        }
-    }
 }
