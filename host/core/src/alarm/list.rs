@@ -325,13 +325,13 @@ alarms! {
         "check that the channel to the queue's home exists and has the right address, that its \
          token may put to and get from queue {name} there, and that the queue is defined there. \
          This alarm clears when such a request succeeds, or an hour after the last failure";
-    /// Within the last hour, a channel has delivered a message too late to check its idempotency
-    /// key.
+    /// Within the last hour, a message has arrived too late to check its idempotency key, over a
+    /// channel or after the host was suspended.
     KeysUnchecked = "keys-unchecked",
-        "if a producer may have retried a put through another queue manager or another kind of \
-         request, check the messages that the host's log lists for duplicates. Set the \
-         idempotency-window of queue {name} above twice the longest outage of a channel. This \
-         alarm clears an hour after the last late message";
+        "if a producer may have retried a put, check the messages that the host's log lists for \
+         duplicates. Set the idempotency-window of queue {name} above twice the longest outage of \
+         a channel or suspension of the host. This alarm clears an hour after the last late \
+         message";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.

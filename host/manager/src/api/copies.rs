@@ -194,7 +194,8 @@ impl Copies {
 
     /// Starts committing `unit` to the store, and returns the pending commit. `unit` must be the
     /// unit of work that was passed to [`Self::add`].
-    pub(super) fn submit(&mut self, handle: &Handle, unit: Unit) -> Commit {
+    pub(super) fn submit(&mut self, handle: &Handle, mut unit: Unit) -> Commit {
+        handle.shared.report_suspended_puts(&mut unit);
         self.began = handle.shared.trace_time();
         let commit = handle.shared.store.commit(unit);
         for (_, queue) in &self.placed {

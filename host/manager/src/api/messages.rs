@@ -121,16 +121,15 @@ impl Handle {
             unit.puts.push(put);
             queue_states.push(route.queue);
         }
+        self.shared.report_suspended_puts(&mut unit);
         let began = self.shared.trace_time();
         let mut pending = PendingPuts::new(self, &mut queue_states);
         let commit = pending.commit.insert(self.shared.store.commit(unit));
         pending.queue_states.each(QueueState::wake_for_uncommitted);
         let result = commit.await;
         pending.disarm();
-        let answer = match result {
-            Ok(receipt) => Ok(receipt.puts),
-            Err(error) => Err(self.put_error(error, &queue_states)),
-        };
+        let result = result.map_err(|error| self.put_error(error, &queue_states));
+        let answer = result.map(|receipt| receipt.puts);
         if let Ok(answers) = &answer {
             queue_states.count_puts(answers);
         }

@@ -88,6 +88,7 @@ impl Manager {
     /// no event arrives.
     pub fn turn(&mut self) -> Timestamp {
         let now = self.read_clocks();
+        self.shared.channels.late.suspension.note_turn(now);
         self.cx.catalog.host.draining = self.shared.phase() != Phase::Running;
         if canary("start-while-draining") {
             self.cx.catalog.host.draining = false;

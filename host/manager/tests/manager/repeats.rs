@@ -6,6 +6,7 @@ use oncue_manager::ManagerConfig;
 use oncue_manager::contract::port::{PortError, PutOptions, PutRequest};
 use oncue_store::Store as _;
 
+use crate::exchanges::{bind, message, publish};
 use crate::rig::Rig;
 use crate::values::{on_disk, plain, request, retry};
 
@@ -160,4 +161,65 @@ fn an_expired_key_is_forgotten_although_no_message_comes_due() {
     assert!(is_stored(&rig));
     rig.advance(3 * 60_000);
     assert!(!is_stored(&rig));
+}
+
+const MINUTE: u64 = 60_000;
+
+/// Returns a host that has handled `put` and has then been suspended for `minutes`. Its scheduler
+/// has not run since.
+fn suspended_after(put: fn(&mut Rig), minutes: u64) -> Rig {
+    let mut rig = Rig::new();
+    rig.define("q", &[]);
+    bind(&mut rig, "amq.topic", "q", "#");
+    put(&mut rig);
+    rig.clock.advance(minutes * MINUTE);
+    rig
+}
+
+fn put_keyed(rig: &mut Rig) {
+    rig.put_all(vec![keyed("k", "body")]).unwrap();
+}
+
+fn publish_keyed(rig: &mut Rig) {
+    let mut message = message("amq.topic", "a", "body");
+    message.options.idempotency_key = Some("k".to_owned());
+    publish(rig, message).unwrap();
+}
+
+fn reports_unchecked_keys(rig: &mut Rig) -> bool {
+    (0..3).for_each(|_| rig.advance(1_000));
+    rig.alarm("keys-unchecked").is_some()
+}
+
+#[test]
+fn a_retry_that_waited_at_a_suspended_host_raises_an_alarm() {
+    for put in [put_keyed, publish_keyed] {
+        for scheduler_is_first in [false, true] {
+            let mut rig = suspended_after(put, 11);
+            if scheduler_is_first {
+                rig.settle();
+            }
+            put(&mut rig);
+            assert_eq!(rig.depth("q"), 2);
+            let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+            assert!(reports_unchecked_keys(&mut rig));
+        }
+    }
+}
+
+#[test]
+fn a_suspension_raises_no_alarm_for_a_put_that_cannot_be_a_missed_retry() {
+    let put_plain: fn(&mut Rig) = |rig| drop(rig.put("q", "body"));
+    let put_new: fn(&mut Rig) = |rig| drop(rig.put_all(vec![keyed("new", "body")]).unwrap());
+    for (minutes, seconds_since, put) in [
+        (4, 0, put_new),
+        (6, 0, put_keyed),
+        (11, 0, put_plain),
+        (11, 20, put_new),
+    ] {
+        let mut rig = suspended_after(put_keyed, minutes);
+        (0..seconds_since).for_each(|_| rig.advance(1_000));
+        put(&mut rig);
+        assert!(!reports_unchecked_keys(&mut rig), "{minutes}");
+    }
 }

@@ -1,25 +1,72 @@
-//! Reports the messages that a channel delivers too late to check their idempotency keys, for the
-//! alarm `keys-unchecked`.
+//! Reports the messages that arrive too late to check their idempotency keys, for the alarm
+//! `keys-unchecked`.
 //!
-//! Such a message may repeat a put that took another route, and whose key has since expired.
+//! Such a message has waited for a channel, or in a socket while this host was suspended. It may
+//! repeat a put whose key has since expired.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
-use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::StateWrite;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_store::{Store, StoreError};
 
 use super::write_row;
+use crate::queues::ManagerState;
 use crate::queues::failing::recent_queues::RecentQueues;
 
 const NAMESPACE: &str = "oncue/manager";
 const KEY: &str = "late-arrivals";
 
+/// The longest normal gap between two iterations of the scheduler loop, in milliseconds. A longer
+/// gap means that the host was suspended.
+const MAX_TURN_GAP: Millis = 5_000;
+
+/// How long a resumed host may take to read the requests that have waited for it, in milliseconds.
+const CATCH_UP_TIME: Millis = 10_000;
+
+/// Detects that the host was suspended, for example by SIGSTOP. A request does not say when it was
+/// sent, so any request that is read just afterwards may have waited for the whole suspension.
+#[derive(Default)]
+pub(crate) struct Suspension {
+    /// The time of the scheduler's last iteration, or zero before the first.
+    last_turn: AtomicU64,
+    began: AtomicU64,
+    caught_up_at: AtomicU64,
+}
+
+impl Suspension {
+    /// Records an iteration of the scheduler loop.
+    #[inline]
+    pub(crate) fn note_turn(&self, now: Timestamp) {
+        let last_turn = Timestamp(self.last_turn.load(Ordering::Relaxed));
+        if now.since(last_turn) > MAX_TURN_GAP
+            && let Some(began) = self.began(now)
+        {
+            self.began.store(began.0, Ordering::Relaxed);
+            (self.caught_up_at).store(now.after(CATCH_UP_TIME).0, Ordering::Release);
+        }
+        self.last_turn.store(now.0, Ordering::Release);
+    }
+
+    /// Returns the start of the suspension from which the host is still catching up, if any.
+    #[inline]
+    fn began(&self, now: Timestamp) -> Option<Timestamp> {
+        let last_turn = Timestamp(self.last_turn.load(Ordering::Acquire));
+        if last_turn.0 < self.caught_up_at.load(Ordering::Acquire) {
+            return Some(Timestamp(self.began.load(Ordering::Relaxed)));
+        }
+        // A request can be handled before the scheduler has noticed the suspension.
+        (now.since(last_turn) > MAX_TURN_GAP && last_turn.0 > 0).then_some(last_turn)
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct LateArrivals {
     queues: RecentQueues,
+    pub(crate) suspension: Suspension,
 }
 
 impl LateArrivals {
@@ -42,6 +89,16 @@ impl LateArrivals {
         for (queue, ids) in late {
             tracing::warn!(%queue, sender = %from, ?ids,
                 "accepting messages that arrived too late to check their idempotency keys");
+        }
+        self.raise(late, now)
+    }
+
+    fn raise(
+        &self,
+        late: &BTreeMap<QueueName, Vec<MessageId>>,
+        now: Timestamp,
+    ) -> Option<StateWrite> {
+        for queue in late.keys() {
             self.queues.note(queue, now);
         }
         (!late.is_empty()).then(|| write_row(NAMESPACE, KEY, &self.queues.snapshot()))
@@ -51,10 +108,44 @@ impl LateArrivals {
     pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {
         self.queues.alarms(now, |queue| {
             format!(
-                "queue \"{queue}\" may have received duplicates. Messages waited for a channel \
-                 for more than half of the queue's current or former idempotency-window, so the \
-                 keys of earlier puts may have expired"
+                "queue \"{queue}\" may have received duplicates. Messages waited for a channel, \
+                 or may have waited while this host was suspended, for more than half of the \
+                 queue's current or former idempotency-window, so the keys of earlier puts may \
+                 have expired"
             )
         })
+    }
+}
+
+impl ManagerState {
+    /// Reports the clients' puts in `unit` whose idempotency keys may have expired while the puts
+    /// waited for this host to resume. Call this just before committing `unit`.
+    #[inline]
+    pub(crate) fn report_suspended_puts(&self, unit: &mut Unit) {
+        let put_time = unit.puts.last().map(|put| put.header.put_time);
+        if let Some(began) = put_time.and_then(|it| self.channels.late.suspension.began(it)) {
+            self.report_puts_waiting_since(began, unit);
+        }
+    }
+
+    #[cold]
+    fn report_puts_waiting_since(&self, began: Timestamp, unit: &mut Unit) {
+        let (now, mut late) = (self.now(), BTreeMap::<_, Vec<_>>::new());
+        for put in &unit.puts {
+            let Some(key) = &put.key else { continue };
+            let (queue, window) = (&put.queue, key.until.since(put.header.put_time));
+            if window > 0
+                && self.channels.windows.is_late(queue, window, began, now)
+                && !matches!(self.store.key(queue, &key.key, now), Ok(Some(_)))
+            {
+                late.entry(queue.clone()).or_default().push(put.header.id);
+            }
+        }
+        for (queue, ids) in &late {
+            tracing::warn!(%queue, ?ids,
+                "accepting messages whose idempotency keys may have expired while the host was \
+                 suspended");
+        }
+        unit.writes.extend(self.channels.late.raise(&late, now));
     }
 }
