@@ -31,6 +31,7 @@ use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 use crate::queues::channel::repeats::Repeat;
 use crate::queues::homes::moving;
 use crate::queues::redriven::is_marked;
+use crate::queues::reply_room::depth_limit;
 use crate::queues::route::Route;
 
 /// The reason why a received message is not put on its destination queue.
@@ -318,6 +319,8 @@ impl<'a> Arrivals<'a> {
     fn take_room(&mut self, route: &Route, put: &mut Put) -> Result<(), Obstacle> {
         let (queue, max) = (route.queue.name.clone(), route.attributes.max_depth);
         let depth = route.queue.depth() + self.added.get(&queue).unwrap_or(&0);
+        // Such a reply must not wait for room, because the awaited replies would wait behind it.
+        depth_limit(put, depth, &route.attributes)?;
         if depth >= max {
             self.shared.refused_for_room(&queue);
             let why = route.queue.full_error(depth, max).message;

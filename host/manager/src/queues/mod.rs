@@ -34,6 +34,7 @@ mod plugin_pins;
 mod recent;
 pub(crate) mod redriven;
 pub(crate) mod reply_addresses;
+pub(crate) mod reply_room;
 pub(crate) mod request_secret;
 pub(crate) mod rerouting;
 pub(crate) mod revision_base;

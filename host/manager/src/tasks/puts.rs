@@ -25,6 +25,7 @@ use crate::contract::reply::{self, NO_REQUEST, is_reply_queue};
 use crate::observe::traces::Sending;
 use crate::queues::QueueState;
 use crate::queues::redriven::mark_redriven;
+use crate::queues::reply_room::depth_limit;
 use crate::queues::request_secret::RequestTagger;
 use crate::queues::route::Route;
 
@@ -183,7 +184,7 @@ impl Task {
         if put.queue == queue_state.name {
             // The depth above lacks the puts of submitted units, so the store checks it again. A
             // dead letter past the hop limit is always accepted.
-            put.max_depth = Some(attributes.max_depth);
+            put.max_depth = Some(depth_limit(&put, depth, attributes).map_err(beyond_limit)?);
         }
         if let Some(key) = &put.key
             && let Some(known) = self.known_key(&unit, &put.queue, key, is_persistent)?
@@ -193,7 +194,7 @@ impl Task {
         if queue_state.declared.is_some() {
             let (shared, now) = (&self.shared, put.header.put_time);
             let admitted = shared.admit_unreserved(queue_state, now, &mut put, &unit.puts);
-            admitted.map_err(beyond_declared_limit)?;
+            admitted.map_err(beyond_limit)?;
             unit.note_destination(queue_state);
         }
         let id = put.header.id;
@@ -428,7 +429,7 @@ pub(crate) fn check_accepts(
 }
 
 #[cold]
-fn beyond_declared_limit(error: ApiError) -> PortError {
+fn beyond_limit(error: ApiError) -> PortError {
     match error.code {
         Code::TooLarge => PortError::TooLarge(error.message),
         _ => PortError::Full(error.message),

@@ -11,7 +11,7 @@ use oncue_manager::contract::task::Delivered;
 use oncue_manager::contract::transfer::Transfer;
 use oncue_manager::tasks::TaskSession;
 
-use crate::channels::{Site, define};
+use crate::channels::{DEAD, Site, define};
 use crate::rig::Rig;
 use crate::values::{name, request, text};
 
@@ -279,4 +279,48 @@ fn a_channel_sender_cannot_forge_a_reply_to_a_third_manager() {
     echo(&mut berlin.rig);
     berlin.send_to(&mut paris);
     assert_eq!(asker.reply(&mut paris.rig), "ask");
+}
+
+#[test]
+fn replies_that_no_handler_awaits_leave_room_for_one_that_is_awaited() {
+    let mut rig = with_handlers();
+    rig.define(REPLIES, &[("max-depth", "4")]);
+    for is_accepted in [true, true, true, false] {
+        rig.put_with("echo", "m", imitating("1", "1", REPLIES));
+        handle(&mut rig, "echo", |task, message| {
+            let reply = task.put_output(message, "stray".into(), PutOptions::default());
+            assert_eq!(reply.is_ok(), is_accepted);
+        });
+    }
+    let mut asker = Asker::new(&mut rig, "ask", "echo", PutOptions::default());
+    echo(&mut rig);
+    assert_eq!(asker.reply(&mut rig), "ask");
+}
+
+#[test]
+fn a_channel_cannot_fill_the_reply_queue_with_replies_that_no_handler_awaits() {
+    let (mut paris, mut berlin) = crate::channels::pair();
+    berlin.rig.define(REPLIES, &[("max-depth", "4")]);
+    for _ in 0..4 {
+        let options = PutOptions::default();
+        paris.rig.put_with("oncue.replies@berlin", "stray", options);
+    }
+    let mark = [("oncue-request".to_owned(), "none".to_owned())];
+    send_altered(&mut paris, &mut berlin, &mark);
+    assert_eq!([REPLIES, DEAD].map(|it| berlin.rig.depth(it)), [3, 1]);
+}
+
+#[test]
+fn a_channel_without_a_right_on_a_crowded_reply_queue_cannot_ask_for_replies_there() {
+    let (mut paris, mut berlin) = crate::channels::pair();
+    berlin.rig.define(REPLIES, &[("max-depth", "2")]);
+    berlin.rights.queues = VisibleQueues::by(|queue| queue.as_str() == "orders");
+    for refused in [0, 1] {
+        let options = imitating("1", "1", "oncue.replies@berlin");
+        paris.rig.put_with("orders@berlin", "m", options);
+        paris.send_to(&mut berlin);
+        let depths = ["orders", DEAD].map(|it| berlin.rig.depth(it));
+        assert_eq!(depths, [1, refused]);
+        berlin.rig.put(REPLIES, "stray");
+    }
 }
