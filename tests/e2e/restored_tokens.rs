@@ -39,6 +39,30 @@ fn a_restore_names_the_tokens_and_never_opens_a_store_that_required_them() {
 }
 
 #[test]
+fn a_token_revoked_before_the_backup_stays_revoked_with_an_old_tokens_file() {
+    let home = Dirs::new();
+    let [admin, stolen] = ["ops", "shop"].map(|name| token(&home, &[name, "--role", "admin"]));
+    fs::copy(home.data().join("tokens.toml"), home.path().join("old")).unwrap();
+    expect(&home, "token revoke shop --data-dir data", 0, "");
+    let host = home.start();
+    let backup = ["backup", "running", "--url", host.url.as_str()];
+    let (code, _, error) = run(&home, &backup, &[("ONCUE_TOKEN", admin.as_str())]);
+    assert_eq!((code, host.stop()), (0, 0), "{error}");
+    expect(&home, "backup stopped --data-dir data", 0, "");
+
+    for file in ["running", "stopped"] {
+        let new = Dirs::new();
+        fs::copy(home.path().join(file), new.path().join("b")).unwrap();
+        expect(&new, "restore b --data-dir data", 0, "");
+        fs::copy(home.path().join("old"), new.data().join("tokens.toml")).unwrap();
+        expect(&new, "token list --data-dir data", 0, "\"shop\"");
+        let host = new.start();
+        let status = |token: &str| ask(&host, token, "GET", "/v1/queues").status;
+        assert_eq!((status(&admin), status(&stolen)), (200, 401), "{file}");
+    }
+}
+
+#[test]
 fn a_host_that_lost_its_tokens_starts_only_after_auth_was_turned_off() {
     for keeps_audit_log in [true, false] {
         let home = Dirs::new();

@@ -8,6 +8,7 @@
 mod error;
 mod file;
 mod format;
+pub mod revocations;
 pub mod shared;
 
 use std::collections::HashMap;
@@ -64,7 +65,7 @@ pub struct Token {
     pub created: u64,
     /// The expiry time in milliseconds since the Unix epoch, or `None` if the token never expires.
     pub expires: Option<u64>,
-    hash: Hash,
+    pub(crate) hash: Hash,
 }
 
 /// All tokens of a host.
@@ -72,6 +73,8 @@ pub struct Token {
 pub struct Tokens {
     all: Vec<Token>,
     by_hash: HashMap<Hash, usize>,
+    /// The names of the revoked tokens that the file still lists. They are not in `all`.
+    ignored: Vec<String>,
 }
 
 impl Tokens {
@@ -90,6 +93,12 @@ impl Tokens {
     #[must_use]
     pub fn all(&self) -> &[Token] {
         &self.all
+    }
+
+    /// Returns the names of the tokens that the file lists although they were revoked.
+    #[must_use]
+    pub fn ignored(&self) -> &[String] {
+        &self.ignored
     }
 
     /// Returns the token with the given hash, even if it has expired.
@@ -187,16 +196,17 @@ pub fn alter(path: &Path, known: &Token, wanted: NewToken) -> Result<(), TokensE
     })
 }
 
-/// Removes a token from the file, and returns the number of remaining tokens. An empty file is
-/// kept, so that the host continues to require tokens.
+/// Revokes a token permanently, and returns the number of remaining tokens. An empty file is kept,
+/// so that the host continues to require tokens.
 ///
 /// # Errors
 /// Fails if there is no such token, or the file cannot be read or written.
 pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
-    let left = change(path, |tokens| {
-        let kept = tokens.all.iter().filter(|it| it.identity.name != name);
-        let kept: Vec<Token> = kept.cloned().collect();
-        if kept.len() == tokens.all.len() {
+    let (revoked, left) = change(path, |tokens| {
+        let all = tokens.all.iter().cloned();
+        let (revoked, kept): (Vec<Token>, Vec<Token>) =
+            all.partition(|it| it.identity.name == name);
+        if revoked.is_empty() {
             return Err(match shared::is_revocation_pending(path, name) {
                 true => TokensError::Refused(name.to_owned(), UNCONFIRMED),
                 false => TokensError::Unknown(name.to_owned()),
@@ -205,11 +215,15 @@ pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
         shared::note_revoked(path, tokens, name)?;
         *tokens = Tokens::default();
         kept.into_iter().for_each(|token| tokens.insert(token));
-        Ok(tokens.all.len())
+        Ok((revoked, tokens.all.len()))
     })?;
+    // The list is written second, because a host reloads only when the tokens file changes.
+    let ids = revoked.iter().map(|it| revocations::id_of(&it.hash));
+    let recorded = lock(path).and_then(|_lock| revocations::add(path, ids.collect()));
     if shared::is_pending(path) {
         return Err(TokensError::Refused(name.to_owned(), UNCONFIRMED));
     }
+    recorded.map_err(|error| TokensError::Unrecorded(name.to_owned(), Box::new(error)))?;
     Ok(left)
 }
 

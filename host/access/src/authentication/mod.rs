@@ -10,6 +10,7 @@ mod reload;
 mod sessions;
 mod waiting_caller;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
@@ -216,6 +217,14 @@ impl Access {
             .collect()
     }
 
+    /// Reads the ids of the tokens that were revoked on this host. Returns none if the list is
+    /// unreadable, which [`Self::reload`] reports.
+    #[must_use]
+    pub fn revoked(&self) -> BTreeSet<String> {
+        let ids = self.0.path.as_deref().map(tokens::revocations::read);
+        ids.and_then(Result::ok).unwrap_or_default()
+    }
+
     /// Returns the path of the tokens file and the tokens in effect, or `None` if tokens are not
     /// required.
     pub fn tokens(&self) -> Option<(PathBuf, Vec<tokens::Token>)> {
@@ -235,6 +244,9 @@ impl Access {
     }
 
     fn take(&self, tokens: Tokens) {
+        for name in tokens.ignored() {
+            tracing::warn!("{}", tokens::revocations::notice(name));
+        }
         let before = self.0.held.load();
         let limits = self.0.rate.map(|rate| {
             let limit_of = |name: &str| {

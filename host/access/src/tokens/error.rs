@@ -41,6 +41,12 @@ pub enum TokensError {
     /// The requested change to the named token was rejected, for the given reason.
     #[error("token \"{0}\" {1}")]
     Refused(String, &'static str),
+    /// The named token was removed from the file, but not added to the list of revoked tokens.
+    #[error(
+        "token \"{0}\" is revoked, but it would work again if you put back an older copy of \
+         tokens.toml, so remove it from your copies. The revocation was not recorded: {1}"
+    )]
+    Unrecorded(String, Box<Self>),
 }
 
 impl TokensError {

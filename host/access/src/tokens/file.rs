@@ -4,8 +4,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use super::Tokens;
 use super::error::{TokensError, directory_of};
+use super::{Tokens, revocations};
 use crate::owner::{Owner, ROOT};
 
 /// An empty file beside the tokens file, which records that the host requires tokens.
@@ -18,11 +18,27 @@ const MAX_FILE: u64 = 8 << 20;
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 impl Tokens {
-    /// Reads a tokens file, or returns `None` if it does not exist.
+    /// Reads a tokens file without its revoked tokens, or returns `None` if it does not exist.
     ///
     /// # Errors
-    /// Fails if the file is unreadable, a broken link, writable by other users, or malformed.
+    /// Fails if the file is unreadable, a broken link, writable by other users, or malformed, or if
+    /// the list of revoked tokens is unreadable.
     pub fn read(path: &Path) -> Result<Option<Self>, TokensError> {
+        let Some(listed) = Self::read_with_revoked(path)? else {
+            return Ok(None);
+        };
+        let (revoked, mut tokens) = (revocations::read(path)?, Self::default());
+        for token in listed.all {
+            match revoked.contains(&revocations::id_of(&token.hash)) {
+                true => tokens.ignored.push(token.identity.name.clone()),
+                false => tokens.insert(token),
+            }
+        }
+        Ok(Some(tokens))
+    }
+
+    /// Reads every token that a tokens file lists, or returns `None` if the file does not exist.
+    pub(super) fn read_with_revoked(path: &Path) -> Result<Option<Self>, TokensError> {
         let failed = |source| TokensError::io(path, "read", source);
         let file = match std::fs::File::open(path) {
             // A link into a volume that is not mounted must not turn authentication off.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::file::{lock, replace};
 use super::format::{TokenEntry, read_token, text_of};
-use super::{MAX_TOKENS, Tokens, TokensError};
+use super::{MAX_TOKENS, Tokens, TokensError, revocations};
 use crate::files::Stamp;
 
 /// The interval at which a host checks its tokens file and the database for changes.
@@ -73,8 +73,9 @@ impl TokenSet {
         let local = Local {
             path: path.to_owned(),
             stamps: [None; 2],
-            file: Tokens::read(path).map(|tokens| tokens.map(|it| it.written())),
+            file: Tokens::read_with_revoked(path).map(|tokens| tokens.map(|it| it.written())),
             remembered: remembered(path).ok().flatten(),
+            revoked: revocations::read(path).unwrap_or_default(),
         };
         let mut tokens = Tokens::default();
         for token in local.merge(self).tokens?.into_iter().flat_map(read_token) {
@@ -126,7 +127,10 @@ pub(super) fn note_revoked(path: &Path, tokens: &Tokens, name: &str) -> Result<(
 /// database yet. Always returns false on a host with a local store.
 #[must_use]
 pub fn is_pending(path: &Path) -> bool {
-    let tokens = Tokens::read(path).ok().flatten().map(|it| it.written());
+    let tokens = Tokens::read_with_revoked(path)
+        .ok()
+        .flatten()
+        .map(|it| it.written());
     is_of_shared_store(path)
         && remembered(path)
             .ok()
@@ -167,7 +171,7 @@ pub fn is_lost(path: &Path) -> bool {
 /// Fails if the file cannot be read or written.
 pub fn remove_revoked(path: &Path, revoked: &BTreeSet<String>) -> Result<Vec<String>, TokensError> {
     let _lock = lock(path)?;
-    let all = Tokens::read(path)?.map(|it| it.written());
+    let all = Tokens::read_with_revoked(path)?.map(|it| it.written());
     let (removed, kept): (Vec<TokenEntry>, Vec<TokenEntry>) = all
         .into_iter()
         .flatten()
@@ -206,6 +210,8 @@ pub struct Local {
     stamps: [Option<Stamp>; 2],
     file: Result<Option<Vec<TokenEntry>>, TokensError>,
     remembered: Option<TokenSet>,
+    /// The tokens that were revoked on this host, possibly before it joined the shared store.
+    revoked: BTreeSet<String>,
 }
 
 impl Local {
@@ -221,12 +227,14 @@ impl Local {
         Ok(Self {
             path: path.to_owned(),
             stamps: [Stamp::of(path), Stamp::of(&merged_set_path(path))],
-            file: Tokens::read(path).map(|tokens| tokens.map(|it| it.written())),
+            file: Tokens::read_with_revoked(path).map(|tokens| tokens.map(|it| it.written())),
             remembered: match remembered(path) {
                 // A damaged file is rewritten, so that it cannot block revocations on this host.
                 Err(TokensError::Malformed(..)) => None,
                 read => read?,
             },
+            // An unreadable list must not block revocations that come from other hosts.
+            revoked: revocations::read(path).unwrap_or_default(),
         })
     }
 
@@ -264,6 +272,7 @@ impl Local {
     pub fn merge(&self, shared: &TokenSet) -> TokenSet {
         let (mut set, before) = (shared.clone(), self.remembered.clone().unwrap_or_default());
         set.revoked.extend(before.revoked);
+        set.revoked.extend(self.revoked.iter().cloned());
         let before = before.tokens.unwrap_or_default();
         if self.tokens().is_none() && set.tokens.is_none() {
             return set;

@@ -85,6 +85,27 @@ fn names_are_taken_once_and_revoked_by_name() {
 }
 
 #[test]
+fn a_revoked_token_stays_revoked_in_an_old_copy_of_the_file() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let path = Tokens::path(folder.path());
+    let [stolen, kept] = ["a", "b"].map(|it| create(&path, new(it, Role::Admin)).expect("created"));
+    let old = std::fs::read(&path).expect("the file");
+    // A damaged list must not block a revocation.
+    std::fs::write(folder.path().join("tokens-revoked"), b"\xff\0cut-off 12ab").expect("written");
+    revoke(&path, "a").expect("revoked");
+    std::fs::write(&path, old).expect("put back");
+
+    let tokens = Tokens::read(&path).expect("readable").expect("a file");
+    assert!(tokens.find(&hash_of(&stolen)).is_none() && tokens.find(&hash_of(&kept)).is_some());
+    assert_eq!(tokens.ignored(), ["a"]);
+    let joined = shared::TokenSet::default().in_effect(&path);
+    assert_eq!(joined.expect("tokens").all(), tokens.all());
+    let successor = create(&path, new("a", Role::Admin)).expect("the name is free");
+    let tokens = Tokens::read(&path).expect("readable").expect("a file");
+    assert!(tokens.find(&hash_of(&successor)).is_some());
+}
+
+#[test]
 fn what_the_tool_did_not_write_is_refused() {
     let check = |text: &str, part: &str| {
         let fault = Tokens::parse(text).expect_err(text);

@@ -197,6 +197,10 @@ fn list(context: &Context, path: &Path) -> Result<(), Failure> {
         return Err(Failure::coded(Code::NotFound, message));
     }
     let tokens = read(path)?;
+    for name in tokens.ignored() {
+        let notice = tokens::revocations::notice(name);
+        context.screen.warn_incomplete(&notice);
+    }
     if context.screen.is_json() {
         let all = tokens.all().iter().map(as_json);
         return context.screen.json(&Value::Array(all.collect()));

@@ -20,12 +20,14 @@ impl Backups<'_> {
 
     /// Begins a backup of all data that is durable now.
     pub async fn begin(self) -> Result<Summary> {
-        let access = &self.config().access;
-        let tokens = TokenSummary {
-            required: access.is_enforced(),
-            names: access.names(),
-        };
-        let work = self.blocking(move |handle| handle.backups().begin_with(Some(tokens)));
+        let access = self.config().access.clone();
+        let work = self.blocking(move |handle| {
+            handle.backups().begin_with(Some(TokenSummary {
+                required: access.is_enforced(),
+                names: access.names(),
+                revoked: access.revoked(),
+            }))
+        });
         self.perform(BeginBackup, OnHost, work).await
     }
 

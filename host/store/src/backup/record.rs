@@ -1,6 +1,8 @@
 //! The records of a backup. Their serialized names must never change, and a new field needs a
 //! default.
 
+use std::collections::BTreeSet;
+
 use oncue_core::amqp::Publication;
 use oncue_core::message::{Attempts, DeadLetter, Header, Message, MessageId};
 use oncue_core::names::QueueName;
@@ -69,6 +71,14 @@ impl Summary {
     pub fn requires_tokens(&self) -> bool {
         self.tokens.as_ref().is_some_and(|tokens| tokens.required)
     }
+
+    /// Removes and returns the revocations of both the host and its shared store, if it had one.
+    pub fn take_revoked(&mut self) -> BTreeSet<String> {
+        let local = self.tokens.as_mut().map(|it| &mut it.revoked);
+        let shared = self.shared_files.as_mut().map(|it| &mut it.revoked);
+        let lists = local.into_iter().chain(shared);
+        lists.flat_map(std::mem::take).collect()
+    }
 }
 
 /// The tokens of the host that was backed up, without their hashes.
@@ -78,6 +88,9 @@ pub struct TokenSummary {
     pub required: bool,
     /// The name and role of each token, such as `ops (admin)`.
     pub names: Vec<String>,
+    /// The tokens that were revoked on the host, each identified by a suffix of its hash.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub revoked: BTreeSet<String>,
 }
 
 /// The totals of the data in a backup.

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use oncue_access::tokens::shared::{remove_revoked, was_shared};
-use oncue_access::tokens::{self, Tokens};
+use oncue_access::tokens::{self, Tokens, TokensError};
 use oncue_core::code::Code;
 use oncue_daemon::config::Config;
 use oncue_daemon::home::{
@@ -17,7 +17,7 @@ use oncue_daemon::home::{
 use oncue_daemon::host_lock::HostLock;
 use oncue_daemon::saved_file_versions;
 use oncue_manager::queue_manager::trial_start;
-use oncue_store::backup::{FileVersions, Reader, RestoreError};
+use oncue_store::backup::{FileVersions, Reader, RestoreError, Summary};
 use oncue_store::embedded::EmbeddedStore;
 use oncue_terminal::exit::{Exit, Failure};
 
@@ -74,10 +74,9 @@ pub(in crate::commands) fn run(
         // it.
         let _ = fs::remove_dir_all(&staging);
     })?;
-    // This comes first, so that no crash can leave the store open to every caller.
-    let has_no_tokens = reader.summary().requires_tokens()
-        && tokens::require(&Tokens::path(data))
-            .map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+    // This comes first, so that no crash can leave the store open to other callers.
+    let has_no_tokens = restrict_access(data, reader.summary())
+        .map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
     rename_durably(&built, &data.join(STORE)).map_err(|error| unwritable(data, error))?;
     record_store(data);
     // A leftover staging directory is ignored once the store exists.
@@ -106,6 +105,14 @@ pub(in crate::commands) fn run(
     Ok(())
 }
 
+/// Applies a backup's revocations to the data directory `data`, and makes it require tokens if the
+/// backed-up host did. Returns whether that created an empty tokens file.
+fn restrict_access(data: &Path, backup: &Summary) -> Result<bool, TokensError> {
+    let path = Tokens::path(data);
+    tokens::revocations::add(&path, backup.clone().take_revoked())?;
+    Ok(backup.requires_tokens() && tokens::require(&path)?)
+}
+
 /// Checks this host's data directory, `data`, against a restored backup of a shared store.
 ///
 /// Removes any access tokens that the backup lists as revoked. Warns, even with `--quiet`, if the
@@ -126,8 +133,8 @@ fn check_shared_files(context: &Context, data: &Path, versions: &FileVersions) {
         Err(error) => {
             let _ = writeln!(
                 io::stderr(),
-                "warning: tokens that were revoked before the backup may work again, because they \
-                 could not be removed from the tokens file: {error}. {}",
+                "warning: revoked tokens could not be removed from the tokens file, and would work \
+                 again under an older version of oncue: {error}. {}",
                 listing_hint(data)
             );
         }

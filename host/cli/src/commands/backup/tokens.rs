@@ -5,8 +5,8 @@
 
 use std::path::Path;
 
-use oncue_access::tokens::Tokens;
 use oncue_access::tokens::shared::is_lost;
+use oncue_access::tokens::{Tokens, revocations};
 use oncue_daemon::home::PREVIOUS;
 use oncue_store::backup::{Summary, TokenSummary};
 use oncue_terminal::render::Screen;
@@ -24,6 +24,8 @@ pub(super) fn of_directory(data: &Path) -> TokenSummary {
     TokenSummary {
         required: !matches!(file, Ok(None)) || is_lost(&path),
         names: names.collect(),
+        // Unusable token files must not prevent a backup of the messages.
+        revoked: revocations::read(&path).unwrap_or_default(),
     }
 }
 
@@ -36,9 +38,9 @@ pub(super) fn warn_of_revocations(screen: &Screen, backup: &Summary, data: &Path
     let fact = match &backup.tokens {
         Some(tokens) if tokens.names.is_empty() => return,
         Some(tokens) => format!(
-            "a restore can make revoked tokens work again, if the restored host's tokens.toml \
-             still lists them. The host had these tokens when the backup was taken: {names}. Some \
-             may have been revoked since then or on another host",
+            "tokens that were revoked after the backup can work again, if the restored host's \
+             tokens.toml still lists them. The host had these tokens when the backup was taken: \
+             {names}. Some may have been revoked since then or on another host",
             names = tokens.names.join(", ")
         ),
         None => "this backup does not record its host's tokens. If the restored host has no \

@@ -38,8 +38,8 @@ pub fn record_restore(database: &Postgres, backup: &Summary) -> io::Result<()> {
     // Hosts later use the metadata to check that their local tokens and plugins are at least as new
     // as the backup.
     let (mut files, mut backup) = (Files::new(database), backup.clone());
-    if let Some(versions) = &mut backup.shared_files {
-        let revoked = std::mem::take(&mut versions.revoked);
+    let revoked = backup.take_revoked();
+    if backup.shared_files.is_some() || !revoked.is_empty() {
         tokens::edit(&mut files, |set| set.add_revoked(revoked))?;
     }
     let shared = backup.shared_files.as_ref().map(|it| it.origin);

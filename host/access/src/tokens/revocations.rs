@@ -1,0 +1,97 @@
+//! Keeps the list of revoked tokens in `tokens-revoked`, so that an old copy of the tokens file
+//! cannot make them valid again.
+//!
+//! The list is a separate file because operators replace the tokens file as a whole, and because
+//! older versions of oncue reject unknown fields in it.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use super::file::replace;
+use super::{Hash, TokensError};
+
+/// The number of hexadecimal digits in a token's id.
+const ID_DIGITS: usize = 16;
+
+/// The number of revocations that the file keeps. Beyond that, the oldest are dropped.
+const MAX_IDS: usize = 100_000;
+
+/// The number of bytes that are read from the file, which allows for CRLF line endings.
+const MAX_BYTES: usize = MAX_IDS * (ID_DIGITS + 2);
+
+/// Returns the id by which a revoked token is listed, which is the end of its hash.
+pub(super) fn id_of(hash: &Hash) -> String {
+    let end = hash.iter().skip(hash.len() - ID_DIGITS / 2);
+    end.map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn list_path(tokens_path: &Path) -> PathBuf {
+    tokens_path.with_file_name("tokens-revoked")
+}
+
+fn read_oldest_first(tokens_path: &Path) -> Result<Vec<String>, TokensError> {
+    let path = list_path(tokens_path);
+    let mut bytes = Vec::new();
+    let file = std::fs::File::open(&path);
+    match file.and_then(|file| file.take(MAX_BYTES as u64).read_to_end(&mut bytes)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        read => read.map_err(|error| TokensError::io(&path, "read", error))?,
+    };
+    // Damage is skipped, because it must neither lock out all clients nor block a revocation.
+    let text = String::from_utf8_lossy(&bytes);
+    let words = text.split(|character: char| !character.is_ascii_hexdigit());
+    let ids = words.filter(|word| word.len() == ID_DIGITS);
+    Ok(ids.map(str::to_owned).collect())
+}
+
+/// Returns the ids of the revoked tokens for the tokens file at `tokens_path`.
+///
+/// # Errors
+/// Fails if the list exists but cannot be read.
+pub fn read(tokens_path: &Path) -> Result<BTreeSet<String>, TokensError> {
+    read_oldest_first(tokens_path).map(BTreeSet::from_iter)
+}
+
+/// Adds `ids` to the revoked tokens for the tokens file at `tokens_path`. The caller must hold the
+/// data directory's lock.
+///
+/// # Errors
+/// Fails if the list cannot be read or written.
+pub fn add(tokens_path: &Path, mut ids: BTreeSet<String>) -> Result<(), TokensError> {
+    let mut all = read_oldest_first(tokens_path)?;
+    for known in &all {
+        ids.remove(known);
+    }
+    if ids.is_empty() {
+        return Ok(());
+    }
+    all.extend(ids);
+    all.drain(..all.len().saturating_sub(MAX_IDS));
+    replace(&list_path(tokens_path), &(all.join("\n") + "\n"))
+}
+
+/// Returns the warning about the revoked token `name`, which the tokens file still lists.
+#[must_use]
+pub fn notice(name: &str) -> String {
+    format!(
+        "token \"{name}\" in tokens.toml is ignored because it was revoked, so the file may be an \
+         old copy; if its client needs access, create a new token with \"oncue token create\""
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_list_drops_its_oldest_revocation() {
+        let data = tempfile::tempdir().expect("a directory");
+        let path = crate::tokens::Tokens::path(data.path());
+        let (oldest, ids) = ("f".repeat(ID_DIGITS), 0..MAX_IDS);
+        let newer: BTreeSet<String> = ids.map(|id| format!("{id:016x}")).collect();
+        add(&path, BTreeSet::from([oldest])).expect("saved");
+        add(&path, newer.clone()).expect("saved");
+        assert!(read(&path).expect("readable") == newer);
+    }
+}
