@@ -206,6 +206,23 @@ impl Trees {
         Ok(())
     }
 
+    /// Runs a compaction, which receives the oldest sequence number that it must keep. Returns
+    /// `false` without running it if an obsolete manifest cannot be deleted.
+    fn merge(
+        &self,
+        space: Space,
+        compaction: impl FnOnce(&AnyTree, SeqNo) -> lsm_tree::Result<()>,
+    ) -> io::Result<bool> {
+        // A compaction deletes the manifests that are older than `oldest`, and a failure to do so
+        // would look like a failed write. They are therefore deleted first.
+        let oldest = self.oldest_read();
+        if self.delete_replaced(self.tree(space)).is_err() {
+            return Ok(false);
+        }
+        self.change(space, |tree| compaction(tree, oldest))?;
+        Ok(true)
+    }
+
     /// Deletes the old versions of a tree that no snapshot needs, along with the files that only
     /// they refer to.
     fn delete_replaced(&self, tree: &Tree) -> io::Result<()> {
@@ -333,18 +350,14 @@ impl Tables for LsmTables {
         );
         let mut merged = Ok(false);
         for space in Space::ALL {
-            // A compaction also deletes old manifests, and that error would look like a failed
-            // write.
-            if self.0.delete_replaced(self.0.tree(space)).is_err() {
-                continue;
-            }
-            let (before, oldest) = (self.version(space), self.0.oldest_read());
-            let compact = |tree: &AnyTree| match self.0.is_mostly_removed(space) {
+            let before = self.version(space);
+            let compact = |tree: &AnyTree, oldest| match self.0.is_mostly_removed(space) {
                 true => tree.major_compact(TABLE_BYTES, oldest),
                 false => tree.compact(strategy.clone(), oldest),
             };
-            match self.0.change(space, compact) {
-                Ok(()) => merged = merged.map(|any| any || self.version(space) != before),
+            match self.0.merge(space, compact) {
+                Ok(false) => {}
+                Ok(true) => merged = merged.map(|any| any || self.version(space) != before),
                 // Continue, so that the undamaged trees are still compacted.
                 Err(error) if is_damage(&error) => merged = Err(error),
                 Err(error) => return Err(error),
@@ -361,20 +374,16 @@ impl Tables for LsmTables {
     }
 
     fn reclaim(&self, space: Space) -> io::Result<bool> {
-        let is_pinned = !self.0.pinned.lock().is_empty();
-        if is_pinned || self.0.delete_replaced(self.0.tree(space)).is_err() {
+        if !self.0.pinned.lock().is_empty() {
             return Ok(false);
         }
         let rows = &self.0.tree(space).rows;
-        let merge = |tree: &AnyTree| tree.major_compact(TABLE_BYTES, self.0.oldest_read());
-        if rows.table_count() > 0 {
-            self.0.change(space, merge)?;
+        let merge = |tree: &AnyTree, oldest| tree.major_compact(TABLE_BYTES, oldest);
+        if rows.table_count() > 0 && !self.0.merge(space, merge)? {
+            return Ok(false);
         }
         // The first pass found the unreferenced blobs, and a second pass drops them.
-        if rows.stale_blob_bytes() > 0 {
-            self.0.change(space, merge)?;
-        }
-        Ok(true)
+        Ok(rows.stale_blob_bytes() == 0 || self.0.merge(space, merge)?)
     }
 
     fn drop_removed(&self, space: Space) -> io::Result<()> {

@@ -190,6 +190,30 @@ fn more_tables_are_read_than_the_process_may_have_open() {
 }
 
 #[test]
+fn a_manifest_that_cannot_be_deleted_only_postpones_reclaiming() {
+    let home = new_home();
+    let tables = LsmTables::open(home.path(), 0).unwrap();
+    let row = |key: u8, body| (Slice::from(vec![key]), body);
+    let body = Some(Slice::from(
+        (0..1 << 20).map(|_| fastrand::u8(..)).collect::<Vec<_>>(),
+    ));
+    tables.ingest(Space::Body, &[row(1, body.clone())]).unwrap();
+    tables.ingest(Space::Body, &[row(2, body)]).unwrap();
+    tables.ingest(Space::Body, &[row(1, None)]).unwrap();
+    // The current manifest becomes obsolete between the two passes. Not even root can unlink a
+    // directory.
+    let name = format!("body/v{}", tables.version(Space::Body));
+    let manifest = home.path().join(name);
+    std::fs::remove_file(&manifest).unwrap();
+    std::fs::create_dir(&manifest).unwrap();
+    assert!(!tables.reclaim(Space::Body).unwrap());
+
+    std::fs::remove_dir(&manifest).unwrap();
+    assert!(tables.reclaim(Space::Body).unwrap());
+    assert!(tables.size(Space::Body).total < 3 * MEBIBYTE / 2);
+}
+
+#[test]
 fn bodies_that_are_not_persistent_are_bounded_together() {
     let (mut rig, _) = Embedded::rig(EmbeddedOptions {
         volatile_bytes_max: 10,
