@@ -1,5 +1,6 @@
 //! Opens an HTTP/1.1 connection for a handler: directly or through a proxy, with or without TLS.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
 use oncue_core::names::ProcessName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::rustls::ClientConfig;
 use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
@@ -20,6 +21,9 @@ use wasmtime_wasi_http::{Error, Result, WasiBody};
 use super::Network;
 use super::pool::Key;
 use super::tls::{self, Server};
+
+/// How long one address of a host name may stay silent before the next one is tried.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -131,10 +135,28 @@ fn endpoint(uri: &Uri) -> (&str, u16) {
 }
 
 async fn tcp(host: &str, port: u16) -> std::io::Result<Stream> {
-    let stream = TcpStream::connect((host.trim_matches(['[', ']']), port)).await?;
+    let addresses = lookup_host((host.trim_matches(['[', ']']), port)).await?;
+    let stream = connect_to_any(addresses.collect(), ADDRESS_TIMEOUT, TcpStream::connect).await?;
     // On a reused connection, Nagle's algorithm would delay a body until the head is acknowledged.
     stream.set_nodelay(true)?;
     Ok(Box::new(stream))
+}
+
+/// Tries `addresses` in turn, and returns the first connection. The timeout `limit` applies to
+/// every address but the last.
+async fn connect_to_any<T, F: Future<Output = std::io::Result<T>>>(
+    mut addresses: Vec<SocketAddr>,
+    limit: Duration,
+    connect: impl Fn(SocketAddr) -> F,
+) -> std::io::Result<T> {
+    let last = addresses.pop();
+    let last = last.ok_or_else(|| std::io::Error::other("the host name has no address"))?;
+    for address in addresses {
+        if let Ok(Ok(stream)) = timeout(limit, connect(address)).await {
+            return Ok(stream);
+        }
+    }
+    connect(last).await
 }
 
 async fn reach_proxy(network: &Network, proxy: &Uri) -> std::io::Result<Stream> {
@@ -178,6 +200,19 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_silent_address_leaves_time_for_the_next() {
+        let addresses = [1, 2, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let connect = |address: SocketAddr| async move {
+            match address.port() {
+                1 => std::future::pending().await,
+                port => Ok(port),
+            }
+        };
+        let connected = connect_to_any(addresses.into(), Duration::ZERO, connect).await;
+        assert_eq!(connected.expect("a connection"), 2);
+    }
 
     #[tokio::test]
     async fn a_response_may_fold_a_header_or_have_a_space_before_a_colon() {
