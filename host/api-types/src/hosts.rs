@@ -65,8 +65,8 @@ api_types! {
         pub from: Option<String>,
         /// The name of the new owner.
         pub to: String,
-        /// The reason for the change: `first`, `handover`, `released`, `lease-expired` or
-        /// `resumed`.
+        /// The reason for the change: `first`, `handover`, `released`, `lease-expired`,
+        /// `resumed` or `owner-failed`.
         pub reason: String,
         /// Whether the previous owner released the store in an orderly way, as opposed to failing.
         pub planned: bool,

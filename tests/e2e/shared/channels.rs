@@ -77,4 +77,8 @@ fn a_copy_with_a_damaged_unconfirmed_batch_is_rebuilt() {
     let log = paris.log();
     assert!(log.contains("giving up the store"), "{log}");
     assert!(!log.contains("restore a backup"), "{log}");
+    until("the alarm about the failover", || {
+        let alarms = paris.get("/v1/alarms").json().to_string();
+        alarms.contains("unplanned-takeover") && alarms.contains("[owner-failed]")
+    });
 }

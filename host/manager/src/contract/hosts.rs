@@ -200,6 +200,7 @@ fn takeover_view(takeover: Takeover) -> TakeoverView {
                 "the owner did not change: its lease on the store lapsed, but it acquired the \
                  lease again before another host took over"
             }
+            Some(Reason::OwnerFailed) => "the owner gave up the store because its disk failed",
             None => "",
         },
     }

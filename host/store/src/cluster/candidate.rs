@@ -115,6 +115,9 @@ impl Candidate {
             _ if lease.epoch == 0 => (Reason::First, Duration::ZERO),
             (0, None) => (Reason::Released, Duration::ZERO),
             (0, Some(name)) if *name == member.identity().name => return Some(Reason::Handover),
+            (0, Some(name)) if name == Reason::FAILURE_MARK => {
+                (Reason::OwnerFailed, Duration::ZERO)
+            }
             (0, Some(_)) => (Reason::Released, head_start),
             (nonce, _) if nonce == member.nonce() => return Some(Reason::Resumed),
             _ => (Reason::LeaseExpired, lease.length.min(MAX_LEASE)),

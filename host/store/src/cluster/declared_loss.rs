@@ -47,7 +47,13 @@ pub(super) fn is_overtaken(roster: &Roster, uptime: Millis) -> bool {
     let is_recent = |time| state.now.since(time) <= uptime;
     let recent = roster.takeovers.iter().filter(|it| is_recent(it.at));
     // A restored lease can name a successor, so a handover is no proof of a live owner.
-    let unused = [Reason::Released, Reason::LeaseExpired, Reason::Handover].map(Reason::name);
+    let unused = [
+        Reason::Released,
+        Reason::LeaseExpired,
+        Reason::Handover,
+        Reason::OwnerFailed,
+    ]
+    .map(Reason::name);
     let first = recent.min_by_key(|it| it.epoch);
     first.is_some_and(|it| unused.contains(&it.reason.as_str()))
         && state.loss.is_none()

@@ -114,15 +114,22 @@ pub enum Reason {
     /// The same process became the owner again. It had to give up the store, but reclaimed it
     /// before any other host did.
     Resumed,
+    /// The previous owner gave up the store because its local disk failed.
+    OwnerFailed,
 }
 
 impl Reason {
-    pub const ALL: [Self; 5] = [
+    /// The successor that an owner names in the lease to report [`Self::OwnerFailed`]. No host can
+    /// have this name, so older versions treat the lease as released.
+    pub(crate) const FAILURE_MARK: &str = "(owner failed)";
+
+    pub const ALL: [Self; 6] = [
         Self::First,
         Self::Handover,
         Self::Released,
         Self::LeaseExpired,
         Self::Resumed,
+        Self::OwnerFailed,
     ];
 
     #[must_use]
@@ -133,12 +140,13 @@ impl Reason {
             Self::Released => "released",
             Self::LeaseExpired => "lease-expired",
             Self::Resumed => "resumed",
+            Self::OwnerFailed => "owner-failed",
         }
     }
 
     #[must_use]
     pub const fn is_planned(self) -> bool {
-        !matches!(self, Self::LeaseExpired | Self::Resumed)
+        !matches!(self, Self::LeaseExpired | Self::Resumed | Self::OwnerFailed)
     }
 }
 

@@ -291,8 +291,8 @@ impl SharedLog {
     /// lease has changed since `seen` was read. After a successful claim, this host may replay the
     /// whole log.
     ///
-    /// `reason` is added to the store's history of owners. Set `is_repeated` when retrying a claim,
-    /// so that it is not added twice.
+    /// `reason` is added to the store's history of owners. Set `is_repeated` when retrying a claim
+    /// that has committed, so that it is not added twice.
     pub(crate) fn try_claim(
         &self,
         seen: &State,

@@ -19,6 +19,8 @@ pub(super) struct Tables {
     carried: Vec<u8>,
     /// Hosts cannot announce themselves.
     pub(super) is_away: bool,
+    /// The next claim fails without committing.
+    pub(super) drops_claim: bool,
     /// The next roster is so many milliseconds on its way.
     pub(super) delay: u64,
     /// Those of all hosts.
@@ -49,6 +51,9 @@ impl Connection for MemoryDatabase {
     }
 
     fn claim(&mut self, claim: &Claim<'_>) -> io::Result<Option<Vec<u8>>> {
+        if std::mem::take(&mut self.0.lock().drops_claim) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
         let Tables {
             roster, carried, ..
         } = &mut *self.0.lock();

@@ -79,6 +79,21 @@ fn an_unplanned_takeover_is_an_alarm_for_an_hour() {
 }
 
 #[test]
+fn an_owner_that_resumes_raises_the_alarm_although_its_first_claim_timed_out() {
+    let world = World::new();
+    let host = world.join("a", 0);
+    let mut tables = world.database.0.lock();
+    let lease = &mut tables.roster.state.lease;
+    (lease.epoch, lease.nonce) = (1, host.member.nonce());
+    tables.drops_claim = true;
+    drop(tables);
+    let mut a = world.promote(host, || ());
+    world.pass(1, &mut a, || ());
+    let detail = a.rig.alarm("unplanned-takeover").unwrap().detail;
+    assert!(detail.contains("[resumed]"), "{detail}");
+}
+
+#[test]
 fn a_roster_that_cannot_be_read_is_one_alarm_and_accuses_no_host() {
     let world = World::new();
     let mut a = world.own("a", 0);

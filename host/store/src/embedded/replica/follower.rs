@@ -58,6 +58,9 @@ pub struct Follower {
     /// Why this follower last tried to take over the store. For example, the previous owner may
     /// have handed it over.
     reason: Option<Reason>,
+    /// The lease's epoch and heartbeat counter at the last claim that was to be recorded in the
+    /// store's history. A claim that commits changes both.
+    recorded_over: (u64, u64),
     is_claimed: bool,
     base_check: BaseCheck,
     /// The monotonic time at which the next checkpoint is due.
@@ -103,6 +106,7 @@ impl Follower {
             candidate: Candidate::default(),
             first_end: None,
             reason: None,
+            recorded_over: (0, 0),
             is_claimed: false,
             base_check: BaseCheck::default(),
             next_checkpoint: Duration::ZERO,
@@ -252,7 +256,7 @@ impl Follower {
         {
             // The lease was revoked, and its last holder may rely on it until it would have
             // expired.
-            Some(Reason::Released) if accepts_loss => {
+            Some(Reason::Released | Reason::OwnerFailed) if accepts_loss => {
                 match self.candidate.has_expired(&state.lease) {
                     true => self.claim(&state, Reason::LeaseExpired),
                     false => Ok(Step::Idle),
@@ -402,7 +406,14 @@ impl Follower {
         }
         let unanswered = self.reason.filter(|_| reason == Reason::Resumed);
         let reason = *self.reason.insert(unanswered.unwrap_or(reason));
-        let term = self.log.try_claim(state, reason, unanswered.is_some());
+        // An owner that resumes finds its own name in the lease even if its claim did not commit.
+        let (epoch, beat) = self.recorded_over;
+        let is_recorded =
+            unanswered.is_some() && state.lease.epoch != epoch && state.lease.beat != beat;
+        if !is_recorded {
+            self.recorded_over = (state.lease.epoch, state.lease.beat);
+        }
+        let term = self.log.try_claim(state, reason, is_recorded);
         let Some(term) = term.map_err(Fault::Database)? else {
             return Ok(Step::Idle);
         };

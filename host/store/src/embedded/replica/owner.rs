@@ -106,7 +106,8 @@ fn open(
             0 => log.mark().unwrap_or_default().origin,
             renewed => renewed,
         },
-        unclean: !reason.is_planned(),
+        // An owner whose disk failed did not crash, so no message in flight is to blame.
+        unclean: !reason.is_planned() && reason != Reason::OwnerFailed,
         ..Recovered::default()
     };
     let (index, progress) = load::load(&engine, options.window_rows, &mut recovered)?;
@@ -263,6 +264,7 @@ impl StoreState {
     fn give_up(&self, log: &SharedLog, why: String) {
         if self.stop_reason() != Some(StopReason::Moved) {
             tracing::error!("this host is giving up the store: {why}; check its disk");
+            log.member.name_successor(Reason::FAILURE_MARK);
             self.stop(StopReason::Moved);
             log.member.set_role(Role::Waiting(why));
         }
