@@ -83,7 +83,7 @@ pub fn with_loss_checks(data: &Path, options: EmbeddedOptions) -> EmbeddedOption
 /// store to an older copy.
 #[must_use]
 pub fn loss_check_warnings(data: &Path) -> Vec<String> {
-    // Missing files are not reported, because earlier releases did not write them.
+    // Missing lists are not reported, because earlier releases did not write them.
     let warning = |path: PathBuf| {
         let fault = read(&path).fault?;
         Some(format!(
@@ -94,7 +94,22 @@ pub fn loss_check_warnings(data: &Path) -> Vec<String> {
         ))
     };
     let lists = list_paths(data).into_iter().filter_map(warning);
-    lists.chain(put_back::warning(data)).collect()
+    let others = [put_back::warning(data), missing_witness_warning(data)];
+    lists.chain(others.into_iter().flatten()).collect()
+}
+
+/// Returns a warning if the record of the store's last commit has been deleted from `data`.
+fn missing_witness_warning(data: &Path) -> Option<String> {
+    // Every host that writes the marker also writes the record. A restore writes neither.
+    let path = data.join(WITNESS);
+    (data.join(put_back::FILE).exists() && path.symlink_metadata().is_err()).then(|| {
+        format!(
+            "cannot check whether the store was replaced by an older copy, because \"{file}\" (the \
+             record of the last commit) is missing. Make sure that no old volume or copy is in the \
+             store's place. Starting a host rewrites the file",
+            file = path.display()
+        )
+    })
 }
 
 /// Returns the paths of the files that list the ids of the current and earlier stores in the data
@@ -160,6 +175,17 @@ mod tests {
         assert_eq!(superseded_after(2), [1]);
         assert_eq!(superseded_after(2), [1]);
         assert_eq!(superseded_after(3), [2, 1]);
+    }
+
+    #[test]
+    fn a_deleted_record_of_the_last_commit_is_reported() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let data = folder.path();
+        assert!(loss_check_warnings(data).is_empty());
+        fs::write(data.join(put_back::FILE), "1\nhere\n").expect("written");
+        assert!(loss_check_warnings(data).concat().contains(WITNESS));
+        fs::write(data.join(WITNESS), "").expect("written");
+        assert!(loss_check_warnings(data).is_empty());
     }
 
     #[test]
