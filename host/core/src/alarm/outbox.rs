@@ -21,6 +21,8 @@ pub const PERIOD: Millis = 600_000;
 pub struct Notice {
     /// Identifies the alarm and the object that it is about.
     pub key: String,
+    /// Whether the alarm was cleared rather than raised.
+    pub is_cleared: bool,
     pub body: Bytes,
 }
 
@@ -45,7 +47,9 @@ impl Outbox {
     pub fn push(&mut self, notice: Notice, now: Timestamp) {
         self.end_period(now);
         let (count, held_back) = self.recent.entry(notice.key.clone()).or_default();
-        if *count < MAX_IN_PERIOD {
+        // The period's last notification is reserved for `raised`, so that the receiver never
+        // believes that a raised alarm has cleared.
+        if held_back.is_none() && *count + usize::from(notice.is_cleared) < MAX_IN_PERIOD {
             *count += 1;
             self.waiting.push_back(notice);
             self.trim();

@@ -159,6 +159,7 @@ impl AlarmQueues {
         let subject = alarm.plugin.as_deref().or(queue).or(target);
         Some(Notice {
             key: format!("{}/{}", alarm.alarm, subject.unwrap_or_default()),
+            is_cleared: cleared,
             body: serde_json::to_vec(&body).ok()?.into(),
         })
     }

@@ -142,14 +142,14 @@ fn a_flapping_alarm_is_damped_and_its_last_state_arrives() {
     let mut rig = watched(Rig::new());
     (0..10).for_each(|_| raise_and_clear(&mut rig));
     rig.define("q", &[("max-depth", "1")]);
-    assert_eq!(told(&rig), [RAISED, CLEARED].repeat(3));
+    assert_eq!(told(&rig), [RAISED, CLEARED, RAISED, CLEARED, RAISED]);
     rig.advance(PERIOD);
-    assert_eq!(told(&rig)[6..], [RAISED]);
+    assert_eq!(told(&rig)[5..], [RAISED]);
     let properties = rig
         .browse("mail")
         .into_iter()
         .flat_map(|it| it.message.header.properties);
-    assert!(properties.eq([("oncue-alarms-omitted".to_owned(), "14".to_owned())]));
+    assert!(properties.eq([("oncue-alarms-omitted".to_owned(), "15".to_owned())]));
 }
 
 #[test]
@@ -185,6 +185,7 @@ fn a_full_outbox_leaves_out_the_oldest_and_counts_them() {
         outbox.push(
             Notice {
                 key: number.to_string(),
+                is_cleared: false,
                 body: "".into(),
             },
             Timestamp(1),
