@@ -63,6 +63,44 @@ fn a_token_revoked_before_the_backup_stays_revoked_with_an_old_tokens_file() {
 }
 
 #[test]
+fn a_tokens_file_that_locks_out_every_client_raises_an_alarm() {
+    for is_deleted in [true, false] {
+        let home = Dirs::new();
+        let admin = token(&home, &["ops", "--role", "admin"]);
+        let host = home.start();
+        let (file, aside) = (home.data().join("tokens.toml"), home.data().join("aside"));
+        fs::copy(&file, &aside).unwrap();
+        if is_deleted {
+            fs::remove_file(&file).unwrap();
+        } else {
+            fs::write(&file, "").unwrap();
+        }
+        until("the alarm", || host.log().contains("tokens-unusable"));
+        host.get("/readyz")
+            .expect(if is_deleted { 503 } else { 200 });
+        fs::rename(&aside, &file).unwrap();
+        until("the alarm to clear", || {
+            ask(&host, &admin, "GET", "/v1/alarms").expect(200).json()["active"] == 0
+        });
+    }
+}
+
+#[test]
+fn a_client_with_an_expired_token_raises_an_alarm_until_the_token_is_revoked() {
+    let home = Dirs::new();
+    let admin = token(&home, &["ops", "--role", "admin"]);
+    let expired = token(&home, &["shop", "--role", "admin", "--expires", "1s"]);
+    let host = home.start();
+    let alarms = || ask(&host, &admin, "GET", "/v1/alarms").expect(200).json();
+    until("the alarm", || {
+        ask(&host, &expired, "GET", "/v1/queues").status == 401
+            && alarms().to_string().contains("token-expiring")
+    });
+    expect(&home, "token revoke shop --data-dir data", 0, "");
+    until("the alarm to clear", || alarms()["active"] == 0);
+}
+
+#[test]
 fn a_host_that_lost_its_tokens_starts_only_after_auth_was_turned_off() {
     for keeps_audit_log in [true, false] {
         let home = Dirs::new();

@@ -62,4 +62,11 @@ fn old_protocols_are_not_spoken_and_an_expired_certificate_is_believed_by_nobody
     let (_, out, _) = run(&home, &ask, &[("ONCUE_URL", host.url.as_str())]);
     assert!(out.contains("expired;"), "{out}");
     assert!(!out.contains("no host is running"), "{out}");
+
+    until("the alarm", || host.log().contains("certificate-invalid"));
+    crate::auth::certificate(home.path(), "host");
+    let ask = ["check", "alarms", "--ca-file", &authority];
+    until("the alarm to clear", || {
+        run(&home, &ask, &[("ONCUE_URL", host.url.as_str())]).0 == 0
+    });
 }

@@ -4,11 +4,13 @@
 //! certificate stays in use and a warning is logged.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use oncue_access::files::Stamp;
+use oncue_core::alarm::Alarm;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -17,6 +19,9 @@ use tokio_rustls::{TlsAcceptor, rustls};
 
 /// The maximum size of a certificate or key file, in bytes.
 const MAX_FILE: u64 = 1 << 20;
+
+/// The longest notice that is given of a certificate's expiry, in seconds.
+const MAX_NOTICE: i64 = 14 * 24 * 3600;
 
 /// The host's certificate, followed by its issuers.
 type Chain = Vec<CertificateDer<'static>>;
@@ -164,6 +169,14 @@ impl Tls {
         }
     }
 
+    /// Returns the alarm that the current certificate's validity period calls for, with its reason.
+    #[must_use]
+    pub fn problem(&self) -> Option<(Alarm, String)> {
+        let locked = self.0.last_read.lock();
+        let last = locked.unwrap_or_else(PoisonError::into_inner);
+        check_validity(&self.0.certificate, &last.chain)
+    }
+
     /// Returns an acceptor with the current certificate that offers one ALPN protocol.
     pub(crate) fn acceptor(&self, alpn: &[u8]) -> TlsAcceptor {
         let mut config = ServerConfig::clone(&self.0.config.load());
@@ -172,23 +185,33 @@ impl Tls {
     }
 }
 
-/// Logs a warning if the host's certificate is outside its validity period, by rustls's clock.
+/// Logs a warning if the host's certificate is outside its validity period. This also covers a host
+/// that raises no alarms because it does not own the store.
 fn warn_about_validity(path: &Path, chain: &[CertificateDer<'_>]) {
-    let Some(period) = chain.first().and_then(|it| oncue_core::x509::validity(it)) else {
-        return;
-    };
-    let now = UnixTime::now().as_secs().cast_signed();
-    let path = path.display();
+    if let Some((alarm @ Alarm::CertificateInvalid, reason)) = check_validity(path, chain) {
+        tracing::warn!("{reason}; {}", alarm.cure(""));
+    }
+}
+
+/// Checks the validity period of the host's certificate by rustls's clock.
+fn check_validity(path: &Path, chain: &[CertificateDer<'_>]) -> Option<(Alarm, String)> {
+    let period = oncue_core::x509::validity(chain.first()?)?;
+    let (alarm, state) = judge(&period, UnixTime::now().as_secs().cast_signed())?;
+    Some((alarm, format!("certificate \"{}\" {state}", path.display())))
+}
+
+fn judge(period: &RangeInclusive<i64>, now: i64) -> Option<(Alarm, &'static str)> {
+    // Short-lived certificates are renewed late, and must not raise the alarm in normal operation.
+    let notice = MAX_NOTICE.min((period.end() - period.start()) / 10);
     if now > *period.end() {
-        tracing::warn!(
-            "certificate \"{path}\" has expired, so clients that verify it cannot connect; renew \
-             it, and the host reloads the file without a restart"
-        );
+        let state = "has expired, so clients that verify it cannot connect";
+        Some((Alarm::CertificateInvalid, state))
     } else if now < *period.start() {
-        tracing::warn!(
-            "certificate \"{path}\" is not valid yet, so clients may reject it; check its start \
-             date and this machine's clock"
-        );
+        let state = "is not valid yet, so clients may reject it";
+        Some((Alarm::CertificateInvalid, state))
+    } else {
+        let state = "expires soon, and clients that verify it will then be unable to connect";
+        (now > period.end() - notice).then_some((Alarm::CertificateExpiring, state))
     }
 }
 
@@ -283,6 +306,16 @@ mod tests {
             let loaded = Tls::load(&self.path(certificate), &self.path(key));
             loaded.map_err(|error| error.to_string())
         }
+    }
+
+    #[test]
+    fn the_notice_of_an_expiry_depends_on_the_lifetime() {
+        let day = 24 * 3600;
+        let alarm = |days: i64, on: i64| judge(&(0..=days * day), on * day).map(|it| it.0);
+        let (soon, invalid) = (Alarm::CertificateExpiring, Alarm::CertificateInvalid);
+        assert_eq!([alarm(365, 350), alarm(365, 352)], [None, Some(soon)]);
+        assert_eq!([alarm(6, 5), alarm(6, 6)], [None, Some(soon)]);
+        assert_eq!([alarm(6, -1), alarm(6, 7)], [Some(invalid); 2]);
     }
 
     #[test]

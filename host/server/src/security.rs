@@ -8,6 +8,7 @@ use std::time::Duration;
 use oncue_access::Access;
 use oncue_access::audit::Audit;
 use oncue_access::tokens::RELOAD_INTERVAL;
+use oncue_core::alarm::Alarm;
 use oncue_net::Tls;
 use oncue_service::Service;
 use tokio::sync::Notify;
@@ -38,6 +39,32 @@ pub struct Reload(Arc<Notify>);
 /// The address of a connection's client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer(pub(crate) SocketAddr);
+
+/// An alarm about one of the host's files, which is sent to the queue manager when it changes.
+struct FileAlarm {
+    alarm: Alarm,
+    /// The last fault that the queue manager received. The first result is always sent, because the
+    /// alarm may be left from an earlier run.
+    reported: Option<Option<String>>,
+}
+
+impl FileAlarm {
+    const fn new(alarm: Alarm) -> Self {
+        Self {
+            alarm,
+            reported: None,
+        }
+    }
+
+    async fn report(&mut self, service: Option<&Service>, fault: Option<String>) {
+        if let Some(service) = service
+            && self.reported.as_ref() != Some(&fault)
+            && service.report_file(self.alarm, fault.clone()).await
+        {
+            self.reported = Some(fault);
+        }
+    }
+}
 
 impl Security {
     /// Requests an immediate reload of tokens and certificates, even if their files are unchanged.
@@ -72,8 +99,7 @@ impl Security {
         let Some(audit) = &self.audit else {
             return;
         };
-        // The first result is always reported, because the alarm may be left from an earlier run.
-        let mut reported = None;
+        let mut failing = FileAlarm::new(Alarm::AuditFailing);
         let mut ticks = tokio::time::interval(AUDIT_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -84,17 +110,15 @@ impl Security {
                 let maintained = tokio::task::spawn_blocking(move || audit.maintain()).await;
                 fault = maintained.unwrap_or_else(|error| Some(error.to_string()));
             }
-            if let Some(service) = service
-                && reported.as_ref() != Some(&fault)
-                && service.report_audit(fault.clone()).await
-            {
-                reported = Some(fault);
-            }
+            failing.report(service, fault).await;
         }
     }
 
     async fn watch_credentials(&self, service: Option<&Service>) {
-        let mut reported = None;
+        let mut tokens = FileAlarm::new(Alarm::TokensUnusable);
+        let mut token_expiry = FileAlarm::new(Alarm::TokenExpiring);
+        let mut expiring = FileAlarm::new(Alarm::CertificateExpiring);
+        let mut invalid = FileAlarm::new(Alarm::CertificateInvalid);
         let mut ticks = tokio::time::interval(RELOAD_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -107,12 +131,14 @@ impl Security {
             if reloaded.is_err() {
                 tracing::error!("reloading tokens and certificates panicked");
             }
-            let fault = self.access.fault();
-            if let Some(service) = service
-                && fault != reported
-                && service.report_tokens(fault.clone()).await
-            {
-                reported = fault;
+            tokens.report(service, self.access.alarm()).await;
+            token_expiry
+                .report(service, self.access.expiry_alarm())
+                .await;
+            let problem = self.tls.as_ref().and_then(Tls::problem);
+            for certificate in [&mut expiring, &mut invalid] {
+                let own = problem.clone().filter(|it| it.0 == certificate.alarm);
+                certificate.report(service, own.map(|it| it.1)).await;
             }
         }
     }

@@ -7,6 +7,7 @@ use oncue_access::Access;
 use oncue_access::audit::{Audit, DONE, new_entry};
 use oncue_access::identity::{ExchangeRight, PLUGINS_DIRECTORY};
 use oncue_access::throttle::IdentityThrottle;
+use oncue_core::alarm::Alarm;
 use oncue_core::exchange::ExchangeName;
 use oncue_core::time::Timestamp;
 use oncue_manager::Handle;
@@ -196,16 +197,11 @@ impl Service {
         let _ = self.0.stopping.subscribe().wait_for(|it| *it).await;
     }
 
-    /// Raises the alarm that the tokens file is unusable, or clears the alarm if `fault` is `None`.
-    /// Returns whether the queue manager received the report.
-    pub async fn report_tokens(&self, fault: Option<String>) -> bool {
-        self.0.handle.alarms().report_tokens(fault).await.is_ok()
-    }
-
-    /// Raises the alarm that the audit log is failing, or clears the alarm if `fault` is `None`.
-    /// Returns whether the queue manager received the report.
-    pub async fn report_audit(&self, fault: Option<String>) -> bool {
-        self.0.handle.alarms().report_audit(fault).await.is_ok()
+    /// Raises `alarm`, which concerns a file such as the tokens file, or clears it if `fault` is
+    /// `None`. Returns whether the queue manager received the report.
+    pub async fn report_file(&self, alarm: Alarm, fault: Option<String>) -> bool {
+        let alarms = self.0.handle.alarms();
+        alarms.report_file(alarm, fault).await.is_ok()
     }
 
     /// Writes an audit entry whenever a file in the plugins directory changes a plugin. Runs until

@@ -4,6 +4,7 @@
 //! and has all rights. Once the file exists, every request needs an identity until the host stops.
 //! If the file disappears or cannot be read, all callers are refused.
 
+mod expiry;
 mod freshness;
 mod limits;
 mod reload;
@@ -77,6 +78,7 @@ struct AuthInner {
     anonymous: Arc<Identity>,
     local_limit: Option<DefaultDirectRateLimiter>,
     sessions: Sessions,
+    expiry: expiry::ExpiryWatch,
     failures: limits::Failures,
     /// The rate limiter for audit entries about denied requests.
     refusals: limits::Refusals,
@@ -169,6 +171,7 @@ impl Access {
             }),
             local_limit: rate.map(limits::of_identity),
             sessions: Sessions::default(),
+            expiry: expiry::ExpiryWatch::default(),
             failures: limits::Failures::default(),
             refusals: limits::Refusals::default(),
             changes: watch::Sender::default(),
@@ -215,6 +218,12 @@ impl Access {
         tokens
             .map(|token| format!("{} ({})", token.identity.name, token.identity.role))
             .collect()
+    }
+
+    /// Returns the reason for the alarm `token-expiring`, or `None` if it should not be raised.
+    #[must_use]
+    pub fn expiry_alarm(&self) -> Option<String> {
+        self.0.expiry.alarm(&self.0.held.load().tokens, now())
     }
 
     /// Reads the ids of the tokens that were revoked on this host. Returns none if the list is
@@ -380,6 +389,7 @@ impl Access {
             refused("the token is not known to this host; it may have been revoked")
         })?;
         if token.expires.is_some_and(|end| end <= now()) {
+            self.0.expiry.note_use(hash, now());
             let name = &token.identity.name;
             return Err(refused(&format!("token \"{name}\" has expired")));
         }

@@ -62,7 +62,8 @@ impl Access {
             return is_new;
         }
         let tokens = Tokens::read(path);
-        if tokens.is_ok() {
+        let is_missing = matches!(tokens, Ok(None)) && self.is_enforced();
+        if tokens.is_ok() && !is_missing {
             self.0.fault.store(None);
         }
         match tokens {
@@ -71,14 +72,20 @@ impl Access {
                 self.take(tokens);
                 true
             }
-            Ok(None) if self.is_enforced() => {
-                let path = path.display();
-                tracing::warn!(
+            Ok(None) if is_missing => {
+                let fault = format!(
                     "tokens file \"{path}\" no longer exists, so all requests are rejected; \
-                     put the file back, create a token, or restart the host with --auth off"
+                     put the file back, create a token, or restart the host with --auth off",
+                    path = path.display()
                 );
-                self.take(Tokens::default());
-                true
+                let before = self.0.fault.swap(Some(Arc::new(fault.clone())));
+                // The reload is repeated for as long as there is a fault.
+                let is_new = before.as_deref() != Some(&fault) || !self.has_no_tokens();
+                if is_new {
+                    tracing::warn!("{fault}");
+                    self.take(Tokens::default());
+                }
+                is_new
             }
             Ok(None) => false,
             // A transient error such as running out of file descriptors must not lock a host that
@@ -145,6 +152,13 @@ impl Access {
     /// Returns why the tokens file is unusable, for operators.
     pub fn fault(&self) -> Option<String> {
         self.0.fault.load().as_deref().cloned()
+    }
+
+    /// Returns the reason for the alarm `tokens-unusable`, or `None` if it should not be raised.
+    pub fn alarm(&self) -> Option<String> {
+        let is_empty = self.is_enforced() && self.has_no_tokens();
+        let empty = "the tokens file has no tokens, so all requests are rejected";
+        self.fault().or_else(|| is_empty.then(|| empty.to_owned()))
     }
 
     /// Returns the error message for clients if the host is rejecting all requests because its

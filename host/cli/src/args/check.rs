@@ -17,9 +17,10 @@ and similar systems. The exit codes follow that convention and differ from those
 commands: 0 ok, 1 warning, 2 critical, 3 unknown (usage error, or the queue does not exist).
 
 These alarms are critical: held-by-error, parked-message, home-disputed, channel-stopped, \
-quarantined, store-stopped, store-damaged, tokens-unusable, schedule-unserved, schedule-stopped \
-and duplicate-host-name. All others are warnings. Do not ignore warnings, because some need an \
-operator's action, such as those for dead letters and a forgotten pause.
+quarantined, store-stopped, store-damaged, tokens-unusable, certificate-invalid, \
+schedule-unserved, schedule-stopped and duplicate-host-name. All others are warnings. Do not \
+ignore warnings, because some need an operator's action, such as those for dead letters and a \
+forgotten pause.
 
 As an exception, messages-in-doubt is critical if only an operator can resolve it.
 

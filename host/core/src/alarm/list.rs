@@ -122,10 +122,11 @@ alarms! {
          keep the readable data by running \"oncue repair --accept-loss\" on this host's data \
          directory. A restore loses the messages that were put after the backup, and repeats those \
          that were handled after it";
-    /// The tokens file cannot be read or parsed.
+    /// The tokens file is missing, cannot be read or parsed, or has no tokens.
     TokensUnusable = "tokens-unusable",
         "fix the owner, permissions or content of tokens.toml, or put the file back if it is \
-         missing; the host rereads it automatically";
+         missing; if it has no tokens, run \"oncue token create\". The host rereads the file \
+         automatically";
     /// The audit log cannot be written, rotated or synced.
     AuditFailing = "audit-failing",
         "make room on the disk, or fix the owner, permissions or attributes of the files in the \
@@ -332,6 +333,17 @@ alarms! {
          duplicates. Set the idempotency-window of queue {name} above twice the longest outage of \
          a channel or suspension of the host. This alarm clears an hour after the last late \
          message";
+    /// The listener's TLS certificate is close to the end of its validity period.
+    CertificateExpiring = "certificate-expiring",
+        "renew the certificate; the host reloads the file without a restart";
+    /// The listener's TLS certificate has expired or is not valid yet.
+    CertificateInvalid = "certificate-invalid",
+        "check this machine's clock, and renew the certificate; the host reloads the file without \
+         a restart";
+    /// A long-lived token is about to expire or has expired, or a client uses an expired token.
+    TokenExpiring = "token-expiring",
+        "check the expiry dates with \"oncue token list\". Create a new token for each affected \
+         client, and then revoke the old one";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -358,6 +370,7 @@ impl Alarm {
                 | Self::StoreStopped
                 | Self::StoreDamaged
                 | Self::TokensUnusable
+                | Self::CertificateInvalid
                 | Self::ScheduleUnserved
                 | Self::ScheduleStopped
                 | Self::DuplicateHostName
@@ -374,6 +387,9 @@ impl Alarm {
             | Self::StoreStopped
             | Self::StoreDamaged
             | Self::TokensUnusable
+            | Self::CertificateExpiring
+            | Self::CertificateInvalid
+            | Self::TokenExpiring
             | Self::AuditFailing
             | Self::QueueDeadLetters
             | Self::QueueFailing

@@ -138,6 +138,9 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "channel-duplicates",
             "forwarding-failing",
             "keys-unchecked",
+            "certificate-expiring",
+            "certificate-invalid",
+            "token-expiring",
         ]
     );
     for alarm in Alarm::ALL {

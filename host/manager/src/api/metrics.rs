@@ -75,23 +75,13 @@ impl Alarms<'_> {
         self.ask(Command::Alarms).await
     }
 
-    /// Raises the `tokens-unusable` alarm with `fault` as its reason, or clears the alarm if
-    /// `fault` is `None`.
+    /// Raises `alarm`, which concerns a file such as the tokens file, with `fault` as its reason.
+    /// Clears the alarm if `fault` is `None`.
     ///
     /// # Errors
     /// Fails only if the manager has stopped.
-    pub async fn report_tokens(self, fault: Option<String>) -> Result<(), ApiError> {
-        self.ask(|answer| Command::FileFault(Alarm::TokensUnusable, fault, answer))
-            .await
-    }
-
-    /// Raises the `audit-failing` alarm with `fault` as its reason, or clears the alarm if `fault`
-    /// is `None`.
-    ///
-    /// # Errors
-    /// Fails only if the manager has stopped.
-    pub async fn report_audit(self, fault: Option<String>) -> Result<(), ApiError> {
-        self.ask(|answer| Command::FileFault(Alarm::AuditFailing, fault, answer))
+    pub async fn report_file(self, alarm: Alarm, fault: Option<String>) -> Result<(), ApiError> {
+        self.ask(|answer| Command::FileFault(alarm, fault, answer))
             .await
     }
 
