@@ -73,6 +73,41 @@ fn a_handler_that_puts_to_its_own_queue_is_judged_unit_by_unit() {
         .is(0, &passed);
 }
 
+#[test]
+fn a_failed_follow_up_fails_a_case_that_does_not_expect_it() {
+    // The sample copies its input to its own queue. It may not put the copy to `echo.out`.
+    let input = json!({"messages": [{"text": "a", "reply-to": "echo"}]});
+    let cases = Cases::with("one", &input);
+    let text = "[process.grants]\nput = ['echo']\n[queue.echo]";
+    cases.write("echo.toml", text);
+    let manifest = cases.path("echo.toml");
+    let manifest = ["--manifest", manifest.to_str().expect("a path")];
+    let mut expected = json!({
+        "messages": [{"outcome": "committed"}],
+        "puts": [{"queue": "echo", "text": "a", "correlation-id": "{{message 1}}"}],
+        "refused": ["put echo.out"],
+    });
+    cases.write("one/expected.json", &expected.to_string());
+    let report = ["follow-up from put 1: retry", "failed-follow-ups"];
+    cases.test("echo", &manifest).is(1, &report);
+
+    expected["failed-follow-ups"] = json!([{"put": 1, "outcome": "retry"}]);
+    cases.write("one/expected.json", &expected.to_string());
+    cases.test("echo", &manifest).is(0, &["1 case passed"]);
+    let bless = [&manifest[..], &["--bless", "--faults", "none"]].concat();
+    let remark = "expects a failure for the follow-up from put 1";
+    cases.test("echo", &bless).is(0, &[remark]);
+
+    let run = ["run", sample("echo").component, "--reply-to", "echo"];
+    let said = oncue(&[&run[..], &manifest].concat());
+    let row = said.out.lines().find(|line| line.contains("put 1"));
+    assert!(
+        row.is_some_and(|row| row.contains("echo.out")),
+        "{}",
+        said.out
+    );
+}
+
 /// Returns queue attributes with which a failed message is retried at once.
 fn no_retry_delay() -> Value {
     json!({"retry": {"initial": "0s", "max": "0s"}})

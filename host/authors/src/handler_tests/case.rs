@@ -139,6 +139,9 @@ pub(super) struct Expected {
     pub(super) messages: Vec<ExpectedMessage>,
     /// The messages that the handler puts, in order.
     pub(super) puts: Vec<ExpectedPut>,
+    /// The messages that the handler puts to its own queue and then fails to process.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) failed_follow_ups: Vec<FailedFollowUp>,
     /// The requests that the handler makes, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) requests: Vec<ExpectedPut>,
@@ -161,6 +164,15 @@ pub(super) struct ExpectedMessage {
     /// The failure reason that the handler gives. It is not compared if it is `None`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) reason: Option<String>,
+}
+
+/// The expected failure of a message that the handler puts to its own queue.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct FailedFollowUp {
+    /// The position of the message in `puts`, starting at 1.
+    pub(super) put: usize,
+    #[serde(flatten)]
+    pub(super) end: ExpectedMessage,
 }
 
 /// A message that the handler is expected to put.

@@ -25,7 +25,11 @@ pub(super) struct Difference {
 /// only if `expected` specifies one.
 pub(super) fn differences(expected: &Expected, got: &Expected) -> Vec<Difference> {
     let mut got = got.clone().like(expected);
-    for (got, expected) in got.messages.iter_mut().zip(&expected.messages) {
+    let follow_ups = (got.failed_follow_ups.iter_mut())
+        .zip(&expected.failed_follow_ups)
+        .map(|(got, expected)| (&mut got.end, &expected.end));
+    let inputs = got.messages.iter_mut().zip(&expected.messages);
+    for (got, expected) in inputs.chain(follow_ups) {
         if expected.reason.is_none() {
             got.reason = None;
         }

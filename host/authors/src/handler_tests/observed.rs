@@ -17,7 +17,7 @@ use oncue_manager::contract::status::QueueView;
 use oncue_manager::contract::task_record::TaskRecord;
 
 use super::body::ExpectedBody;
-use super::case::{Expected, ExpectedMessage, ExpectedPut, Fields};
+use super::case::{Expected, ExpectedMessage, ExpectedPut, FailedFollowUp, Fields};
 use super::ids::{ID_LENGTH, ORIGIN};
 use super::ledger::Committed;
 
@@ -203,6 +203,12 @@ impl Observed {
             refused: None,
             messages: self.messages.iter().map(|it| self.message(it)).collect(),
             puts: self.puts.iter().map(|put| self.put(put)).collect(),
+            failed_follow_ups: (self.follow_up_failures())
+                .map(|(put, message)| FailedFollowUp {
+                    put,
+                    end: self.message(message),
+                })
+                .collect(),
             requests: self.requests.iter().map(|put| self.put(put)).collect(),
             state: state
                 .map(|(key, value)| (key.clone(), ExpectedBody::of(value, |text| self.mask(text))))
@@ -279,6 +285,19 @@ impl Observed {
             .filter_map(|message| {
                 let put = self.puts.iter().find(|put| put.header.id == message.id)?;
                 Some((message, self.put(put)))
+            })
+    }
+
+    /// Returns the follow-up messages whose last attempt failed, each with the number of its put.
+    /// Unlike [`Self::failed_follow_ups`], it omits messages that were deferred, or that were still
+    /// waiting when their task failed on another message.
+    pub(super) fn follow_up_failures(&self) -> impl Iterator<Item = (usize, &InputMessage)> {
+        (self.follow_ups.iter())
+            .filter(|it| it.outcome.is_some_and(Outcome::is_failure))
+            .filter(|it| it.backout_count > 0 || !it.is_queued)
+            .filter_map(|it| {
+                let index = self.puts.iter().position(|put| put.header.id == it.id)?;
+                Some((index + 1, it))
             })
     }
 

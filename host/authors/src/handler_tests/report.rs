@@ -75,7 +75,10 @@ pub(super) fn run_text(
 
 fn messages(observed: &Observed) -> Table {
     let mut table = Table::new(&["MESSAGE", "OUTCOME", "RESULT", "REASON"]);
-    for (number, given) in (1..).zip(&observed.messages) {
+    let inputs = (1_usize..).map(|number| number.to_string());
+    let follow_ups = observed.follow_up_failures();
+    let follow_ups = follow_ups.map(|(put, message)| (format!("put {put}"), message));
+    for (label, given) in inputs.zip(&observed.messages).chain(follow_ups) {
         let tone = match given.outcome {
             Some(Outcome::Committed) => Tone::Good,
             _ => Tone::Bad,
@@ -85,7 +88,7 @@ fn messages(observed: &Observed) -> Table {
             Some(_) => given.detail.clone(),
         };
         table.row(vec![
-            Cell::new(number.to_string()),
+            Cell::new(label),
             Cell::new(given.word()).tone(tone),
             Cell::new(fate(given)),
             Cell::new(words_first(&reason.unwrap_or_default())),

@@ -48,10 +48,14 @@ fn any_text(value: &Value, matches: &dyn Fn(&str) -> bool) -> bool {
 /// because it may contain a secret.
 pub(super) fn failures(expected: &Expected) -> Vec<String> {
     let numbered = expected.messages.iter().zip(1_usize..);
-    let mut failed = numbered.filter(|(it, _)| it.outcome != Outcome::Committed.as_str());
-    let first = failed.by_ref().take(MAX_REPORTED).map(|(message, number)| {
+    let follow_ups = expected.failed_follow_ups.iter();
+    let mut failed = numbered
+        .filter(|(it, _)| it.outcome != Outcome::Committed.as_str())
+        .map(|(it, number)| (it, format!("message {number}")))
+        .chain(follow_ups.map(|it| (&it.end, format!("the follow-up from put {}", it.put))));
+    let first = failed.by_ref().take(MAX_REPORTED).map(|(message, name)| {
         let outcome = &message.outcome;
-        format!("{EXPECTED} expects a failure for message {number}: {outcome}")
+        format!("{EXPECTED} expects a failure for {name}: {outcome}")
     });
     let mut remarks: Vec<String> = first.collect();
     let more = failed.count();

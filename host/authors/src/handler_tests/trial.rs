@@ -40,7 +40,7 @@ impl CaseReport {
     }
 }
 
-/// Returns the failure reason of each input message whose outcome differs from the expected one.
+/// Returns the failure reason of each message whose outcome differs from the expected one.
 fn causes(found: &[Difference], seen: &Observed) -> Vec<String> {
     let causes = seen.messages.iter().enumerate().filter_map(|(at, given)| {
         let path = format!("messages[{at}].outcome");
@@ -48,7 +48,13 @@ fn causes(found: &[Difference], seen: &Observed) -> Vec<String> {
         let words = last_words(given.detail.as_deref()?);
         Some(format!("message {}: {}: {words}", at + 1, given.word()))
     });
-    causes.take(MAX_REPORTED).collect()
+    let follow_ups_differ = (found.iter()).any(|it| it.path.starts_with("failed-follow-ups"));
+    let follow_ups = seen.follow_up_failures().filter(|_| follow_ups_differ);
+    let follow_ups = follow_ups.filter_map(|(put, message)| {
+        let (outcome, reason) = (message.word(), last_words(message.detail.as_deref()?));
+        Some(format!("follow-up from put {put}: {outcome}: {reason}"))
+    });
+    causes.chain(follow_ups).take(MAX_REPORTED).collect()
 }
 
 /// Describes a failed comparison: first the failure reasons, then the differences, then the
