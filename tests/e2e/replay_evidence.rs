@@ -39,6 +39,71 @@ fn a_result_that_is_used_out_of_order_does_not_confirm_a_fix() {
     );
 }
 
+/// Writes a handler that makes `puts` puts. It traps if the last character of the last put's id
+/// has a bit of `mask`.
+fn write_sharding_handler(desk: &Desk, file: &str, puts: usize, mask: u8) {
+    let puts = "(call $put (i32.const 256) (i32.const 512))".repeat(puts);
+    let module = format!(
+        r#"(module
+  (import "oncue:handler/types@0.1.0" "[resource-drop]message" (func $drop (param i32)))
+  (import "oncue:handler/queues@0.1.0" "put" (func $put (param i32 i32)))
+  (memory (export "memory") 1)
+  (data (i32.const 128) "out")
+  (data (i32.const 256) "\80\00\00\00\03")
+  (func (export "cabi_realloc") (param i32 i32 i32 i32) (result i32) i32.const 1024)
+  (func (export "oncue:handler/on-message@0.1.0#handle") (param $message i32) (result i32)
+    {puts}
+    (if (i32.and (i32.load8_u (i32.const 1047)) (i32.const {mask})) (then unreachable))
+    (call $drop (local.get $message))
+    i32.const 16))"#
+    );
+    desk.write("h.wat", module);
+    let line = format!("plugin componentize h.wat --world message-handler -O {file}");
+    desk.run(&Vec::from_iter(line.split(' ')), 0);
+}
+
+#[test]
+fn a_success_that_depends_on_the_id_of_a_put_is_inconclusive() {
+    let desk = Desk::with(&["traps"]);
+    desk.alter("traps", &json!({"grants": {"put": ["out"]}}));
+    let mut recording = desk.recording(&desk.fails("traps", "x"));
+    let put =
+        |id: u8| json!({"call": "put", "queue": "out", "answer": {"id": format!("{id:024}")}});
+    recording["calls"] = json!([put(2), put(3)]);
+    desk.write("failure.json", recording.to_string());
+    write_sharding_handler(&desk, "failed.wasm", 2, 1);
+    let failed = desk.replay(&["failure.json", "--plugin", "failed.wasm"], "other-end");
+    recording["component"]["digest"] = failed["replayed"]["digest"].clone();
+    recording["detail"] = failed["replayed"]["detail"].clone();
+    desk.write("failure.json", recording.to_string());
+
+    let fix = ["failure.json", "--plugin", "new.wasm"];
+    write_sharding_handler(&desk, "new.wasm", 3, 0);
+    desk.replay(&fix, "cured");
+    // The last put receives the recorded id of the first.
+    write_sharding_handler(&desk, "new.wasm", 1, 1);
+    says(&desk.replay(&fix, "inconclusive")["notes"], "message ids");
+
+    // The last put receives an invented id, which is lucky for some numbers of puts.
+    let mut without_ids = recording.clone();
+    without_ids["calls"] = json!([]);
+    without_ids["component"]["digest"] = json!("0".repeat(64));
+    desk.write("without-ids.json", without_ids.to_string());
+    let mut reports = [
+        ("failure.json", String::new()),
+        ("without-ids.json", String::new()),
+    ];
+    for puts in 3..=5 {
+        write_sharding_handler(&desk, "new.wasm", puts, 1);
+        for (file, text) in &mut reports {
+            *text += &desk.run(&["replay", file, "--plugin", "new.wasm"], 1);
+        }
+    }
+    for (_, text) in reports {
+        says(&text, "message ids");
+    }
+}
+
 #[test]
 fn a_recorded_refusal_of_other_data_does_not_reproduce_a_failure() {
     let desk = Desk::with(&["echo"]);

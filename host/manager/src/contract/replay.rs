@@ -5,13 +5,14 @@ use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use bytes::Bytes;
 use oncue_core::code::Code;
+use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::sql::{SqlAction, SqlError};
 use oncue_core::time::Millis;
 
 use super::port::PortError;
-use super::recording::{Answer, BodyEnd, Call};
+use super::recording::{Answer, BodyEnd, Call, Recording};
 use super::task::TaskCost;
 
 /// Functions that tell how an SQL operation affects a failed transaction.
@@ -76,6 +77,30 @@ impl Arguments {
     }
 }
 
+/// An offset for the message ids that a replay's puts return. It is derived from the recording's
+/// random bytes, so a replay with another random seed also returns other ids.
+#[derive(Clone, Copy, Debug)]
+pub struct IdShift(u64);
+
+impl IdShift {
+    #[must_use]
+    pub fn of(recording: &Recording) -> Self {
+        let mut hasher = DefaultHasher::new();
+        recording.random.0.hash(&mut hasher);
+        Self(hasher.finish())
+    }
+
+    /// Returns the shifted `id`. Ids of one origin keep their order.
+    #[must_use]
+    pub fn apply(self, id: MessageId) -> MessageId {
+        let [a, b, c, d, ..] = self.0.to_le_bytes();
+        MessageId {
+            origin: id.origin ^ u32::from_le_bytes([a, b, c, d]),
+            sequence: Sequence(id.sequence.0.wrapping_add(self.0 >> 32)),
+        }
+    }
+}
+
 /// A put or publish that received a recorded refusal during a replay.
 #[derive(Clone, Debug)]
 pub struct RefusedPut {
@@ -99,6 +124,9 @@ pub enum AlteredInput {
     /// The handler made calls of this `kind`, but never received the error of the recorded call
     /// with this `number`. The call that failed may have received another call's result.
     MissedError { kind: &'static str, number: usize },
+    /// A publish without a recorded result returned an assumed number of queues, and a publish in
+    /// the original run returned another number.
+    QueueCount,
 }
 
 impl std::fmt::Display for AlteredInput {
@@ -123,6 +151,11 @@ impl std::fmt::Display for AlteredInput {
                 formatter,
                 "call {number} ({kind}) failed in the original run. The handler still makes such \
                  calls but never received that error in the replay, so a host may still return it"
+            ),
+            Self::QueueCount => formatter.write_str(
+                "a publish has no recorded result, so the replay assumed how many queues it \
+                 reaches. A publish in the original run reached another number of queues, and so \
+                 may this one on a host",
             ),
         }
     }

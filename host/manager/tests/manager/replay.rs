@@ -5,11 +5,12 @@ use std::sync::Arc;
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::database::simulated::ABORT_RULES;
-use oncue_manager::contract::port::{GetOptions, Got};
+use oncue_manager::contract::port::{GetOptions, Got, PutOptions};
 use oncue_manager::contract::recording::{
-    Answer, Blob, BodyEnd, Call, GuestClock, HttpResponse, Recording,
+    Answer, Blob, BodyEnd, Call, Entry, GuestClock, HttpResponse, Recording,
 };
 use oncue_manager::contract::replay::{AlteredInput, ReplayEnd, Replayed};
+use oncue_manager::contract::routing::Publish;
 use oncue_manager::contract::task::{TaskCost, TaskId};
 use oncue_manager::queue_manager::replay;
 use oncue_manager::tasks::{StartError, TaskHost, TaskSession, trigger_style};
@@ -288,6 +289,37 @@ fn a_replay_that_puts_but_never_receives_the_recorded_refusal_reports_it() {
     assert_eq!(altered(puts::<3>), []);
     let sizes = replayed(&recording, puts::<3>).largest_puts;
     assert_eq!(Vec::from_iter(sizes), [(name("out"), 4)]);
+}
+
+fn publishes<const TIMES: usize>(task: &TaskSession) -> CallEnd {
+    get(task);
+    for _ in 0..TIMES {
+        let publish = Publish {
+            exchange: "events".parse().expect("a name"),
+            key: String::new(),
+            body: "body".into(),
+            options: PutOptions::default(),
+        };
+        block_on(task.publish(publish)).expect("it is accepted");
+    }
+    trapped()
+}
+
+#[test]
+fn a_replay_that_assumes_another_number_of_queues_for_a_publish_reports_it() {
+    let altered = |queues, handler| {
+        let mut recording = recorded(&["a"], draws::<0>);
+        let mut process = json!(recording.process);
+        process["grants"]["publish"] = json!(["events"]);
+        recording.process = serde_json::from_value(process).expect("valid attributes");
+        let exchange = "events".parse().expect("a name");
+        let (call, answer) = (Call::Publish { exchange }, Answer::Queues(queues));
+        recording.calls.push(Entry { call, answer });
+        replayed(&recording, handler).altered_inputs
+    };
+    assert_eq!(altered(0, publishes::<2>), [AlteredInput::QueueCount]);
+    assert_eq!(altered(0, publishes::<1>), []);
+    assert_eq!(altered(1, publishes::<2>), []);
 }
 
 /// Sets a key that expires after `TTL` milliseconds, and reads it back if `READS` is set.

@@ -85,6 +85,32 @@ impl<'a> Evidence<'a> {
         ))
     }
 
+    /// Checks that the replay received no successful result that could belong to another, equal
+    /// call. The ids of puts are not checked here, because further replays vary them.
+    ///
+    /// # Errors
+    /// Returns a note for the report.
+    pub(super) fn check_attribution(&self) -> Result<(), String> {
+        let used: BTreeSet<usize> = self.order.iter().flatten().copied().collect();
+        let is_ambiguous = |entry: &&Entry| {
+            let mut equal =
+                (self.recorded.iter().enumerate()).filter(|(_, it)| it.call == entry.call);
+            match entry.answer {
+                Answer::Queues(count) => equal
+                    .any(|(_, it)| matches!(it.answer, Answer::Queues(other) if other != count)),
+                _ if payload(&entry.call).is_none() || is_error(&entry.answer) => false,
+                _ => equal.any(|(index, _)| !used.contains(&index)),
+            }
+        };
+        let Some(Entry { call, .. }) = self.used().find(is_ambiguous) else {
+            return Ok(());
+        };
+        Err(format!(
+            "the original run made the same call ({call}) several times; what the handler sent is \
+             not recorded, so this version may have received the result of another of those calls"
+        ))
+    }
+
     /// Checks that the success does not just replace a refused call with an unchecked one. `old`
     /// has the puts of the version that failed, or is `None` if that version is not available.
     ///
@@ -253,6 +279,7 @@ fn unrecorded_arguments(call: &Call) -> Option<&'static str> {
 mod tests {
     use oncue_core::names::QueueName;
     use oncue_core::outcome::Outcome;
+    use serde_json::json;
 
     use super::super::recurrence::{Doubt, doubt};
     use super::super::waits::interrupted;
@@ -297,6 +324,23 @@ mod tests {
             assert_eq!(both.check_equal_calls().is_ok(), is_evidence);
             assert_eq!(both.unchecked().len(), 1);
         }
+    }
+
+    #[test]
+    fn a_successful_result_may_belong_to_an_equal_call() {
+        let is_evidence = |recorded: &[Entry], order: &[Option<usize>]| {
+            evidence(recorded, order).check_attribution().is_ok()
+        };
+        let posts = [post("/a", Answer::Done), post("/a", Answer::Done)];
+        assert!(is_evidence(&posts, &[]));
+        assert!(!is_evidence(&posts, &[Some(0)]));
+        assert!(is_evidence(&posts, &[Some(0), Some(1)]));
+        let publish = |queues: u32| {
+            let entry = json!({"call": "publish", "exchange": "e", "answer": {"queues": queues}});
+            serde_json::from_value(entry).expect("a recorded call")
+        };
+        assert!(is_evidence(&[publish(1), publish(1)], &[Some(0)]));
+        assert!(!is_evidence(&[publish(1), publish(0)], &[Some(0), Some(1)]));
     }
 
     #[test]

@@ -212,7 +212,8 @@ fn confirm_fix(
 ) -> Result<Option<String>, String> {
     let is_same_code = tried.component.digest == recorded.component.digest;
     let draws_the_same = changes_only_limits(recorded, tried);
-    let may_be_lucky = !draws_the_same && seeds::may_be_seeded(recorded);
+    let may_be_lucky =
+        !draws_the_same && (seeds::may_be_seeded(recorded) || seeds::received_ids(recorded));
     baseline::check_commits(recorded)?;
     evidence.check_order()?;
     waits::check(bench, tried, evidence)?;
@@ -220,10 +221,6 @@ fn confirm_fix(
         .then(|| load_failed_version(screen, recorded, on_host))
         .flatten();
     let failed = loaded.as_ref().or(is_same_code.then_some(bench));
-    let ends_in = |bench: &Bench, recording: Recording, expected: Outcome| {
-        let end = replay(bench, recording).map(|replayed| replayed.end);
-        matches!(end, Ok(ReplayEnd::Ended { outcome, .. }) if outcome == expected)
-    };
     let old_sizes = failed
         .map(|failed| compare_with_failed(failed, recorded, evidence))
         .transpose()?;
@@ -241,12 +238,18 @@ fn confirm_fix(
     }
     if !draws_the_same {
         evidence.check_equal_calls()?;
+        evidence.check_attribution()?;
         clocks::check(bench, tried, failed, recorded)?;
     }
+    let started = Instant::now();
+    let is_out_of_time = || started.elapsed() > SEEDS_TIMEOUT;
+    let with_seed = |seed| attempt(bench, seeds::reseeded(tried, seed));
     if !may_be_lucky {
+        if !draws_the_same && !evidence.sizes.is_empty() {
+            seeds::check_invented_ids(with_seed, is_out_of_time).map_err(|it| it.to_string())?;
+        }
         return Ok(failed.is_none().then(|| baseline::NOT_COMPARED.to_owned()));
     }
-    let started = Instant::now();
     let confirmed = seeds::confirm(
         |seed| {
             screen.progress(|| {
@@ -255,10 +258,10 @@ fn confirm_fix(
                      success was not due to chance"
                 )
             });
-            attempt(bench, seeds::reseeded(tried, seed))
+            with_seed(seed)
         },
         failed.map(|it| move |seed| ends_in(it, seeds::reseeded(recorded, seed), recorded.outcome)),
-        || started.elapsed() > SEEDS_TIMEOUT,
+        is_out_of_time,
     );
     screen.end_progress();
     let count = confirmed.map_err(|doubt| doubt.to_string())?;
@@ -294,6 +297,11 @@ fn replay(bench: &Bench, recording: Recording) -> Result<Replayed, StartError> {
         is_rollback,
     };
     queue_manager::replay(recording, bench.tasks.clone(), rules)
+}
+
+fn ends_in(bench: &Bench, recording: Recording, expected: Outcome) -> bool {
+    let end = replay(bench, recording).map(|replayed| replayed.end);
+    matches!(end, Ok(ReplayEnd::Ended { outcome, .. }) if outcome == expected)
 }
 
 fn attempt(bench: &Bench, recording: Recording) -> Attempt {

@@ -4,11 +4,16 @@
 //! seed from the host. A version that draws one extra number therefore gets other numbers without
 //! the host noticing, and may succeed by luck. Such a version fails as often as the failed version
 //! does, and the repeated replays detect that.
+//!
+//! The ids that puts return are varied too. Puts to one queue are matched by position, so a version
+//! that adds, drops or swaps a put gets another id, and may also succeed by luck.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use oncue_manager::contract::recording::{Blob, Recording};
+use oncue_manager::contract::recording::{Answer, Blob, Recording};
+use oncue_manager::contract::replay::IdShift;
 
 /// The maximum number of random seeds with which a failure is replayed to confirm a fix.
 const MAX_SEEDS: u32 = 1_000;
@@ -22,6 +27,9 @@ const CONSECUTIVE_FAILURES: u32 = 5;
 /// plugin version must fail with this many random seeds, while the new version never fails. The
 /// chance of a false confirmation is at most 2⁻¹².
 const SCATTERED_FAILURES: u32 = 12;
+
+/// The number of replays that check whether a success depends on an id that the replay invented.
+const INVENTED_ID_SEEDS: u32 = 12;
 
 /// The minimum number of random bytes supplied to a replay with a new seed.
 ///
@@ -64,8 +72,8 @@ impl fmt::Display for Doubt {
         match self {
             Self::FailsWithOtherSeed(reason) => write!(
                 formatter,
-                "with other random numbers and clock readings, this version does not succeed \
-                 ({reason})"
+                "with other random numbers, clock readings and message ids, this version does not \
+                 succeed ({reason})"
             ),
             Self::RareFailure { seeds, failures } => write!(
                 formatter,
@@ -99,6 +107,11 @@ pub(super) fn may_be_seeded(recording: &Recording) -> bool {
         && recording.notes.is_empty())
 }
 
+/// Returns whether a put returned a message id to the recorded handler.
+pub(super) fn received_ids(recording: &Recording) -> bool {
+    (recording.calls.iter()).any(|entry| matches!(entry.answer, Answer::Id(_)))
+}
+
 /// Returns a warning for the success of `component`, a new build, if it is a Python component.
 ///
 /// CPython picks its hash seed during the build, and componentize-py does not pass `PYTHONHASHSEED`
@@ -115,7 +128,7 @@ pub(super) fn hash_seed_note(component: &[u8]) -> Option<String> {
 
 /// Returns a copy of the recording that gives the handler different random numbers. The random
 /// bytes are replaced. The clock readings are shifted, in case the handler seeds its generator from
-/// the time.
+/// the time. The ids that puts return are shifted too.
 pub(super) fn reseeded(recording: &Recording, seed: u32) -> Recording {
     let number = |index: usize| {
         let mut hasher = DefaultHasher::new();
@@ -132,7 +145,45 @@ pub(super) fn reseeded(recording: &Recording, seed: u32) -> Recording {
     for reading in &mut copy.clocks.monotonic {
         *reading = reading.saturating_add(number(0) % MAX_MONOTONIC_SHIFT);
     }
+    shift_ids(&mut copy);
     copy
+}
+
+/// Shifts the ids that puts returned, wherever they occur in the recorded calls. A later call may
+/// contain such an id, for example as the correlation id of a get and of its reply.
+fn shift_ids(recording: &mut Recording) {
+    let shift = IdShift::of(recording);
+    let ids: BTreeMap<String, String> = (recording.calls.iter())
+        .filter_map(|entry| match entry.answer {
+            Answer::Id(id) => Some((id.to_string(), shift.apply(id).to_string())),
+            _ => None,
+        })
+        .collect();
+    if ids.is_empty() {
+        return;
+    }
+    let text = serde_json::to_string(&recording.calls).expect("calls can be written as JSON");
+    let is_separator = |letter: char| !letter.is_ascii_hexdigit();
+    let mut shifted = String::with_capacity(text.len());
+    for piece in text.split_inclusive(is_separator) {
+        let digits = piece.trim_end_matches(is_separator);
+        shifted.push_str(ids.get(digits).map_or(digits, String::as_str));
+        shifted.push_str(&piece[digits.len()..]);
+    }
+    recording.calls = serde_json::from_str(&shifted).expect("only ids were replaced");
+}
+
+/// Checks that the new version also succeeds if its unrecorded puts return other ids.
+pub(super) fn check_invented_ids(
+    new_version: impl Fn(u32) -> Attempt,
+    is_out_of_time: impl Fn() -> bool,
+) -> Result<(), Doubt> {
+    for seed in (1..=INVENTED_ID_SEEDS).take_while(|_| !is_out_of_time()) {
+        if let Attempt::Failed(reason) = new_version(seed) {
+            return Err(Doubt::FailsWithOtherSeed(reason));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the offset of the wall clock for `seed`, in nanoseconds. Each seed has a second of its

@@ -18,7 +18,8 @@ use super::missed_errors::CallKinds;
 use crate::contract::port::PutRequest;
 use crate::contract::recording::{Answer, Call, GuestClock, Recording};
 use crate::contract::replay::{
-    AlteredInput, Arguments, Difference, RefusedPut, ReplayEnd, Replayed, is_refusal_by_queue,
+    AlteredInput, Arguments, Difference, IdShift, RefusedPut, ReplayEnd, Replayed,
+    is_refusal_by_queue,
 };
 use crate::contract::routing::Publish;
 use crate::contract::task::TaskCost;
@@ -56,6 +57,10 @@ pub(super) struct Player {
     kinds: CallKinds,
     clocks: [ClockPosition; 3],
     more_random: fastrand::Rng,
+    /// The offset for the ids of puts that have no recorded result.
+    pub(super) id_shift: IdShift,
+    /// The number of queues that was returned for a publish without a recorded result.
+    pub(super) assumed_queues: Option<u32>,
     /// The number of random bytes that the handler has read.
     drawn: usize,
     /// Whether the handler asked to wait for a message or a reply. A replay skips such waits, so
@@ -82,6 +87,8 @@ impl Player {
         Self {
             used: vec![false; recording.calls.len()],
             more_random: fastrand::Rng::with_seed(recording.time.0),
+            id_shift: IdShift::of(&recording),
+            assumed_queues: None,
             recording,
             first_unused: 0,
             order: Vec::new(),
@@ -277,6 +284,12 @@ impl Player {
         }
         if self.has_read_expiring {
             altered.push(AlteredInput::StateExpiry);
+        }
+        let mut answers = self.recording.calls.iter().map(|entry| &entry.answer);
+        if let Some(assumed) = self.assumed_queues
+            && answers.any(|it| matches!(it, Answer::Queues(queues) if *queues != assumed))
+        {
+            altered.push(AlteredInput::QueueCount);
         }
         altered.extend(self.kinds.missed_error(&self.recording.calls, &self.used));
         altered

@@ -313,8 +313,9 @@ impl Mode for ReplaySession {
         let next_id = || self.task.shared.store.next_id();
         let (queue, size) = (request.queue.clone(), request.body.len());
         let id = self.task.add_put(&route, request, next_id)?;
-        self.player.lock().accepted(queue, size);
-        Ok(recorded_id.unwrap_or(id))
+        let mut player = self.player.lock();
+        player.accepted(queue, size);
+        Ok(recorded_id.unwrap_or_else(|| player.id_shift.apply(id)))
     }
 
     async fn publish(&self, publish: Publish) -> Result<u32, PortError> {
@@ -333,7 +334,11 @@ impl Mode for ReplaySession {
         let route = Route::onto(assumed_queue(&put.queue));
         let (queue, size) = (put.queue.clone(), put.body.len());
         let queues = self.task.add_stand_in(put, Ok(route))?;
-        self.player.lock().accepted(queue, size);
+        let mut player = self.player.lock();
+        player.accepted(queue, size);
+        if recorded_queues.is_none() {
+            player.assumed_queues = Some(queues);
+        }
         Ok(recorded_queues.unwrap_or(queues))
     }
 
