@@ -325,6 +325,9 @@ fn a_go_message_does_not_commit_while_a_worker_is_blocked_in_its_job() {
     let project = build_from(&folder, "go-workers");
     for (mode, error) in [
         ("bucket-sleep", None),
+        ("cleanup", None),
+        ("finalizer", None),
+        ("endless-cleanup", Some("finalizer has not returned")),
         ("timer", Some("a goroutine of main is not idle")),
         ("endless-timer", Some("start-up has not finished")),
     ] {

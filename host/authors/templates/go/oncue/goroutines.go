@@ -3,6 +3,8 @@ package oncue
 import (
 	"fmt"
 	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
 	"strings"
 	"time"
 )
@@ -72,6 +74,28 @@ func (g goroutine) runsCleanup() bool {
 		strings.Contains(g.stack, "\nruntime.runFinalizers(")
 }
 
+// The garbage collector's statistics, which are read only until its first cycle has ended.
+var collections debug.GCStats
+
+// hasPendingCleanup reports whether a cleanup or a finalizer is queued or running. The runtime's
+// goroutines run them, and [runtime.NumGoroutine] does not count those.
+func hasPendingCleanup() bool {
+	// The first reading of the metrics costs much fuel, and only a collection queues cleanups.
+	if collections.NumGC == 0 {
+		debug.ReadGCStats(&collections)
+		if collections.NumGC == 0 {
+			return false
+		}
+	}
+	counts := []metrics.Sample{
+		{Name: "/gc/cleanups/queued:cleanups"}, {Name: "/gc/cleanups/executed:cleanups"},
+		{Name: "/gc/finalizers/queued:finalizers"}, {Name: "/gc/finalizers/executed:finalizers"},
+	}
+	metrics.Read(counts)
+	return counts[0].Value.Uint64() > counts[1].Value.Uint64() ||
+		counts[2].Value.Uint64() > counts[3].Value.Uint64()
+}
+
 // isBlocked reports whether only another goroutine or a timer can make the goroutine continue. A
 // goroutine that sleeps or waits for the garbage collector continues by itself.
 func (g goroutine) isBlocked() bool {
@@ -106,7 +130,7 @@ func awaitStartup() error {
 }
 
 // awaitUnfinishedWork waits until the handler's goroutines have ended, those of main are idle, and
-// no timer is pending.
+// no timer or cleanup is pending.
 func awaitUnfinishedWork() error {
 	var busy goroutine
 	isBusy, listed := false, 0
@@ -114,6 +138,8 @@ func awaitUnfinishedWork() error {
 		if runtime.NumGoroutine() > 1 {
 			runtime.Gosched()
 		}
+		// This comes first, because a cleanup may start a goroutine or a timer before it ends.
+		hasCleanup := hasPendingCleanup()
 		// A timer that fires during the listing starts work that the list may lack.
 		timer, hasTimer := firstUnfinishedTimer()
 		// A list costs much fuel, so none is made while the handler's goroutines stay as many.
@@ -129,10 +155,13 @@ func awaitUnfinishedWork() error {
 			return time.Duration(timeLeft())*time.Millisecond <= pause+deadlineMargin
 		}
 		switch {
-		case !isBusy && !hasTimer:
+		case !isBusy && !hasTimer && !hasCleanup:
 			return nil
 		case isBusy && isLate():
 			return unfinishedGoroutine(busy)
+		case hasCleanup && isLate():
+			return fmt.Errorf("a cleanup or finalizer has not returned by the deadline; do its "+
+				"work before %s returns", currentFunction())
 		case !isBusy && isLate():
 			return fmt.Errorf("%s at the deadline; stop the timer or cancel its context before "+
 				"%s returns, or, %s", timer.description, currentFunction(), periodicHint())
