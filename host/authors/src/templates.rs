@@ -331,6 +331,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("oncue/http.c", "c/http.c"),
             text!("oncue/http.h", "c/http.h"),
             text!("oncue/json.c", "c/json.c"),
+            text!("oncue/locale.c", "c/locale.c"),
             text!("oncue/oncue.c", "c/oncue.c"),
             text!("oncue/oncue.h", "c/oncue.h"),
             text!("oncue/seed.c", "c/seed.c"),

@@ -405,6 +405,10 @@ fn the_c_kit_does_a_handlers_usual_work() {
     let echo = format!("{}/echo", kit.web.origin());
     kit.fails("http-without-length", &echo, "set .length");
     kit.fails("http-truncated", &echo, "shorter than its Content-Length");
+    kit.puts("locale", "de_DE.UTF-8", "000");
+    kit.puts("locale", "C.UTF-8", "111");
+    kit.puts("zone", "UTC0", "set");
+    kit.fails("zone", "CET-1CEST", "always UTC");
 }
 
 /// Checks that neither JSON encoding nor a deferral hides an error.
