@@ -402,6 +402,7 @@ fn the_c_kit_does_a_handlers_usual_work() {
     kit.fails("add", "{}\0", "a zero byte");
     kit.fails("negative-defer", "", "is negative");
     kit.fails("negative-expiry", "", "is negative");
+    kit.fails("cut-reason", "€€", "rejected: €??");
     let echo = format!("{}/echo", kit.web.origin());
     kit.fails("http-without-length", &echo, "set .length");
     kit.fails("http-truncated", &echo, "shorter than its Content-Length");

@@ -107,17 +107,43 @@ static oncue_error_t *refusal(oncue_handler_types_error_t refused) {
     return new_error(CODES[refused.tag], take(refused.val.other), 0);
 }
 
+// Returns the length of the UTF-8 character that starts at `text`, or 0 if it is invalid.
+static size_t character_length(const uint8_t *text) {
+    const uint8_t first = text[0];
+    if (first < 0x80) return 1;
+    if (first < 0xC2 || first > 0xF4) return 0;
+    // These bounds exclude overlong forms, surrogates and code points above U+10FFFF.
+    const uint8_t low = first == 0xE0 ? 0xA0 : first == 0xF0 ? 0x90 : 0x80;
+    const uint8_t high = first == 0xED ? 0x9F : first == 0xF4 ? 0x8F : 0xBF;
+    if (text[1] < low || text[1] > high) return 0;
+    const size_t length = first < 0xE0 ? 2 : first < 0xF0 ? 3 : 4;
+    for (size_t at = 2; at < length; at++) {
+        if ((text[at] & 0xC0) != 0x80) return 0;
+    }
+    return length;
+}
+
+// Copies a reason for the host, which traps on invalid UTF-8. Each invalid byte becomes "?".
+static void copy_reason(string_t *to, const char *reason) {
+    message_handler_string_dup(to, reason);
+    for (size_t at = 0; at < to->len;) {
+        const size_t length = character_length((const uint8_t *)reason + at);
+        if (length == 0) to->ptr[at++] = '?';
+        at += length;
+    }
+}
+
 static void report(const oncue_error_t *error, oncue_handler_types_failure_t *failure) {
     if (strcmp(error->code, "defer") == 0) {
         failure->tag = ONCUE_HANDLER_TYPES_FAILURE_DEFER;
         failure->val.defer = error->after;
     } else if (strcmp(error->code, "reject") == 0) {
         failure->tag = ONCUE_HANDLER_TYPES_FAILURE_REJECT;
-        message_handler_string_dup(&failure->val.reject, error->reason);
+        copy_reason(&failure->val.reject, error->reason);
     } else {
         failure->tag = ONCUE_HANDLER_TYPES_FAILURE_RETRY;
         failure->val.retry.after = (message_handler_option_u64_t){error->after > 0, error->after};
-        message_handler_string_dup(&failure->val.retry.reason, error->reason);
+        copy_reason(&failure->val.retry.reason, error->reason);
     }
 }
 
