@@ -1,6 +1,6 @@
-//! Decides who may use `oncue.replies`, or a reply queue whose name the host generated.
+//! Decides who may use a reply queue whose name the host generated.
 //!
-//! Knowing a generated name normally shows that the caller has received the request, so handlers
+//! Knowing such a random name normally shows that the caller has received the request, so handlers
 //! and AMQP clients need no grant to reply. That does not apply to a caller that can look it up.
 
 use oncue_access::identity::Right;
@@ -18,21 +18,10 @@ impl Session {
     /// a client could make a handler send replies to another client's reply queue.
     ///
     /// # Errors
-    /// Returns `not-permitted` if the client needs the `put` right on the reply queue and lacks it,
-    /// and `queue-full` if `oncue.replies` has no room for this client.
+    /// Returns `not-permitted` if the client needs the `put` right on the reply queue and lacks it.
     pub fn check_reply_to(&self, address: &QueueName) -> Result<()> {
-        self.check_reply_room(address)?;
         let queues = private_reply_queues(Some(address), None);
         queues.iter().try_for_each(|it| self.check_reply_queue(it))
-    }
-
-    /// Fails if `address` is `oncue.replies`, that queue is crowded, and the client has no right to
-    /// add or remove its messages.
-    fn check_reply_room(&self, address: &QueueName) -> Result<()> {
-        let rights = [Right::Get, Right::Put, Right::Transfer, Right::Operate];
-        let has_right = |right: &Right| self.identity().may_on(*right, &QueueName::replies());
-        let room = self.handle().queues().check_open_reply_room(address);
-        room.or_else(|error| rights.iter().any(has_right).then_some(()).ok_or(error))
     }
 
     /// Checks that the client may have replies sent to the server-named queue `address`.
@@ -63,9 +52,6 @@ impl Session {
     /// Applies [`Self::check_reply_to`] to a message that may have AMQP properties, which hold a
     /// reply-to address of their own.
     pub(crate) fn check_reply_addresses(&self, options: &PutOptions) -> Result<()> {
-        if let Some(address) = &options.reply_to {
-            self.check_reply_room(address)?;
-        }
         let queues = private_reply_queues(options.reply_to.as_ref(), options.amqp.as_ref());
         queues.iter().try_for_each(|it| self.check_reply_queue(it))
     }

@@ -82,10 +82,6 @@ impl ChannelSender<'_> {
     pub(super) fn check_names(&self, put: &Put, is_returning: bool) -> Result<(), ApiError> {
         if !is_returning {
             self.check_exchange(put)?;
-            let reply_to = put.header.reply_to.as_ref();
-            if let Some(queue) = reply_to.filter(|it| !self.rights.queues.has(it)) {
-                self.shared.check_open_reply_room(queue)?;
-            }
         }
         self.check_reply_to(put)
     }

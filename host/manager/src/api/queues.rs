@@ -25,14 +25,6 @@ impl Queues<'_> {
         self.ask(|answer| Command::Queues(filter, answer)).await
     }
 
-    /// Checks that a caller without a right on `oncue.replies` may use `reply_to` at present.
-    ///
-    /// # Errors
-    /// `queue-full` if `reply_to` names that queue, and the queue is too full for such a caller.
-    pub fn check_open_reply_room(self, reply_to: &QueueName) -> Result<(), ApiError> {
-        self.shared.check_open_reply_room(reply_to)
-    }
-
     /// Returns each queue's depth and its numbers of puts and failures since the host started. The
     /// list is unsorted, and the scheduler is not queried.
     #[must_use]

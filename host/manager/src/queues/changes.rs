@@ -70,7 +70,6 @@ impl ManagerState {
         if depth != 0 {
             queue_state.moving.depth.fetch_add(depth, Ordering::Relaxed);
         }
-        (queue_state.moving.bytes).fetch_add(delta.bytes, Ordering::Relaxed);
         if depth < 0 {
             queue_state.moving.removals.fetch_add(1, Ordering::Relaxed);
         }

@@ -77,8 +77,6 @@ pub struct QueueState {
 #[derive(Debug)]
 pub(super) struct HotCounters {
     pub(super) depth: AtomicI64,
-    /// The total size of the message bodies.
-    pub(super) bytes: AtomicI64,
     wakeups: Wakeups,
     pub(super) delta: Mutex<SparseCounts>,
     /// The number of commits that removed messages from the queue.
@@ -132,7 +130,6 @@ impl QueueState {
             failures: AtomicU8::new(0),
             moving: Box::new(HotCounters {
                 depth: AtomicI64::new(counts.depth()),
-                bytes: AtomicI64::new(counts.bytes),
                 wakeups: Wakeups::new(counts.ready.iter().sum()),
                 delta: Mutex::default(),
                 removals: AtomicU64::new(0),
@@ -152,11 +149,6 @@ impl QueueState {
     #[must_use]
     pub fn depth(&self) -> u64 {
         u64::try_from(self.moving.depth.load(Ordering::Relaxed)).unwrap_or(0)
-    }
-
-    /// Returns the total size of the bodies of the committed messages.
-    pub(crate) fn bytes(&self) -> u64 {
-        u64::try_from(self.moving.bytes.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
     pub(crate) fn wakeups(&self) -> &Wakeups {

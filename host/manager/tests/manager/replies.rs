@@ -309,18 +309,3 @@ fn a_channel_cannot_fill_the_reply_queue_with_replies_that_no_handler_awaits() {
     send_altered(&mut paris, &mut berlin, &mark);
     assert_eq!([REPLIES, DEAD].map(|it| berlin.rig.depth(it)), [3, 1]);
 }
-
-#[test]
-fn a_channel_without_a_right_on_a_crowded_reply_queue_cannot_ask_for_replies_there() {
-    let (mut paris, mut berlin) = crate::channels::pair();
-    berlin.rig.define(REPLIES, &[("max-depth", "2")]);
-    berlin.rights.queues = VisibleQueues::by(|queue| queue.as_str() == "orders");
-    for refused in [0, 1] {
-        let options = imitating("1", "1", "oncue.replies@berlin");
-        paris.rig.put_with("orders@berlin", "m", options);
-        paris.send_to(&mut berlin);
-        let depths = ["orders", DEAD].map(|it| berlin.rig.depth(it));
-        assert_eq!(depths, [1, refused]);
-        berlin.rig.put(REPLIES, "stray");
-    }
-}

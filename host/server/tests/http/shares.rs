@@ -193,33 +193,3 @@ async fn a_token_that_defines_all_the_queues_it_can_leaves_room_for_others() {
         .await
         .is(201);
 }
-
-#[tokio::test]
-async fn a_crowded_reply_queue_is_kept_for_tokens_with_a_right_on_it() {
-    const REPLIES: &str = "oncue.replies";
-    // The first case reaches the limit on messages, and the second the limit on bytes. That takes
-    // the whole test store, so the requests are empty.
-    for (max_depth, size) in [(8, 1), (1_000, 16 << 20)] {
-        let tokens = [("greedy", "*"), ("reader", REPLIES)]
-            .map(|(name, get)| (name, Role::Application, grants(&["a"], &[get], &[])));
-        let (host, admin, made) = Guarded::with(&tokens).await;
-        let (path, limit) = ("/v1/queues/oncue.replies", json!({"max-depth": max_depth}));
-        host.json(&admin, "PATCH", path, limit).await.is(200);
-        let (bearer, path) = (format!("Bearer {admin}"), format!("{path}/messages"));
-        let ask = async |token: &str, reply_to: &str| {
-            let unit = json!({"puts": [{"queue": "a", "body": "", "reply-to": reply_to}]});
-            host.json(token, "POST", "/v1/units", unit).await
-        };
-        for _ in 0..4 {
-            ask(&made[0], REPLIES).await.is(201);
-            let headers = [("authorization", bearer.as_str())];
-            let reply = host.server.call("POST", &path, &headers, "x".repeat(size));
-            reply.await.is(201);
-        }
-        for reply_to in [REPLIES, "oncue.replies@oncue"] {
-            assert_eq!(ask(&made[0], reply_to).await.json()["code"], "queue-full");
-        }
-        ask(&made[0], "b").await.is(201);
-        ask(&made[1], REPLIES).await.is(201);
-    }
-}
