@@ -193,11 +193,28 @@ fn warn_about_validity(path: &Path, chain: &[CertificateDer<'_>]) {
     }
 }
 
-/// Checks the validity period of the host's certificate by rustls's clock.
+/// Checks the validity periods of the host's certificate and its issuers by rustls's clock, and
+/// returns the worst problem.
 fn check_validity(path: &Path, chain: &[CertificateDer<'_>]) -> Option<(Alarm, String)> {
-    let period = oncue_core::x509::validity(chain.first()?)?;
-    let (alarm, state) = judge(&period, UnixTime::now().as_secs().cast_signed())?;
-    Some((alarm, format!("certificate \"{}\" {state}", path.display())))
+    let now = UnixTime::now().as_secs().cast_signed();
+    let problems = chain.iter().enumerate().filter_map(|(index, certificate)| {
+        Some((
+            index,
+            judge(&oncue_core::x509::validity(certificate)?, now)?,
+        ))
+    });
+    let (index, (alarm, state)) =
+        problems.min_by_key(|(_, (alarm, _))| *alarm != Alarm::CertificateInvalid)?;
+    let path = path.display();
+    let reason = match index {
+        0 => format!("certificate \"{path}\" {state}"),
+        _ => format!(
+            "the issuer's certificate at position {position} in \"{path}\" {state}; replace it, or \
+             remove it if clients do not need it",
+            position = index + 1
+        ),
+    };
+    Some((alarm, reason))
 }
 
 fn judge(period: &RangeInclusive<i64>, now: i64) -> Option<(Alarm, &'static str)> {
@@ -316,6 +333,21 @@ mod tests {
         assert_eq!([alarm(365, 350), alarm(365, 352)], [None, Some(soon)]);
         assert_eq!([alarm(6, 5), alarm(6, 6)], [None, Some(soon)]);
         assert_eq!([alarm(6, -1), alarm(6, 7)], [Some(invalid); 2]);
+    }
+
+    #[test]
+    fn an_expired_issuer_is_reported() {
+        let chain = [4000, 2020].map(|year| {
+            let mut params = rcgen::CertificateParams::default();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            let key = rcgen::KeyPair::generate().expect("a key");
+            let certificate = params.self_signed(&key).expect("a certificate");
+            certificate.der().clone()
+        });
+        assert_eq!(check_validity(Path::new("c.pem"), &chain[..1]), None);
+        let (alarm, reason) = check_validity(Path::new("c.pem"), &chain).expect("a problem");
+        assert_eq!(alarm, Alarm::CertificateInvalid);
+        assert!(reason.contains("position 2"), "{reason}");
     }
 
     #[test]
