@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 use oncue_core::names::ProcessName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::rustls::ClientConfig;
 use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
@@ -22,8 +23,8 @@ use super::Network;
 use super::pool::Key;
 use super::tls::{self, Server};
 
-/// How long one address of a host name may stay silent before the next one is tried.
-const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long one address of a host name may stay silent before the next one is tried too.
+const ADDRESS_DELAY: Duration = Duration::from_secs(1);
 
 trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -136,27 +137,42 @@ fn endpoint(uri: &Uri) -> (&str, u16) {
 
 async fn tcp(host: &str, port: u16) -> std::io::Result<Stream> {
     let addresses = lookup_host((host.trim_matches(['[', ']']), port)).await?;
-    let stream = connect_to_any(addresses.collect(), ADDRESS_TIMEOUT, TcpStream::connect).await?;
+    let stream = connect_to_any(addresses.collect(), ADDRESS_DELAY, TcpStream::connect).await?;
     // On a reused connection, Nagle's algorithm would delay a body until the head is acknowledged.
     stream.set_nodelay(true)?;
     Ok(Box::new(stream))
 }
 
-/// Tries `addresses` in turn, and returns the first connection. The timeout `limit` applies to
-/// every address but the last.
-async fn connect_to_any<T, F: Future<Output = std::io::Result<T>>>(
-    mut addresses: Vec<SocketAddr>,
-    limit: Duration,
+/// Returns the first connection to any of `addresses`. Each attempt begins when the previous one
+/// has failed or has lasted for `delay`, and a slow attempt keeps running.
+async fn connect_to_any<T, F>(
+    addresses: Vec<SocketAddr>,
+    delay: Duration,
     connect: impl Fn(SocketAddr) -> F,
-) -> std::io::Result<T> {
-    let last = addresses.pop();
-    let last = last.ok_or_else(|| std::io::Error::other("the host name has no address"))?;
-    for address in addresses {
-        if let Ok(Ok(stream)) = timeout(limit, connect(address)).await {
-            return Ok(stream);
+) -> std::io::Result<T>
+where
+    T: Send + 'static,
+    F: Future<Output = std::io::Result<T>> + Send + 'static,
+{
+    let (mut addresses, mut attempts) = (addresses.into_iter(), JoinSet::new());
+    let mut error = std::io::Error::other("the host name has no address");
+    loop {
+        if let Some(address) = addresses.next() {
+            attempts.spawn(connect(address));
+        }
+        let ended = match addresses.len() {
+            0 => Ok(attempts.join_next().await),
+            _ => timeout(delay, attempts.join_next()).await,
+        };
+        match ended {
+            Ok(None) => return Err(error),
+            Ok(Some(result)) => match result? {
+                Ok(stream) => return Ok(stream),
+                Err(failure) => error = failure,
+            },
+            Err(_elapsed) => {}
         }
     }
-    connect(last).await
 }
 
 async fn reach_proxy(network: &Network, proxy: &Uri) -> std::io::Result<Stream> {
@@ -203,7 +219,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_silent_address_leaves_time_for_the_next() {
-        let addresses = [1, 2, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let addresses = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let connect = |address: SocketAddr| async move {
             match address.port() {
                 1 => std::future::pending().await,
@@ -212,6 +228,25 @@ mod tests {
         };
         let connected = connect_to_any(addresses.into(), Duration::ZERO, connect).await;
         assert_eq!(connected.expect("a connection"), 2);
+    }
+
+    #[tokio::test]
+    async fn a_slow_address_is_used_if_the_next_one_refuses() {
+        let addresses = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let has_refused = Arc::new(tokio::sync::Notify::new());
+        let connect = |address: SocketAddr| {
+            let has_refused = Arc::clone(&has_refused);
+            async move {
+                if address.port() == 2 {
+                    has_refused.notify_one();
+                    return Err(std::io::ErrorKind::ConnectionRefused.into());
+                }
+                has_refused.notified().await;
+                Ok(address.port())
+            }
+        };
+        let connected = connect_to_any(addresses.into(), Duration::ZERO, connect).await;
+        assert_eq!(connected.expect("a connection"), 1);
     }
 
     #[tokio::test]
