@@ -76,6 +76,9 @@ fn a_tokens_file_that_locks_out_every_client_raises_an_alarm() {
             fs::write(&file, "").unwrap();
         }
         until("the alarm", || host.log().contains("tokens-unusable"));
+        if is_deleted {
+            expect(&home, "token list --data-dir data", 0, "is missing");
+        }
         host.get("/readyz")
             .expect(if is_deleted { 503 } else { 200 });
         fs::rename(&aside, &file).unwrap();
@@ -97,6 +100,29 @@ fn a_client_with_an_expired_token_raises_an_alarm_until_the_token_is_revoked() {
             && alarms().to_string().contains("token-expiring")
     });
     expect(&home, "token revoke shop --data-dir data", 0, "");
+    until("the alarm to clear", || alarms()["active"] == 0);
+}
+
+#[test]
+fn a_running_host_applies_a_copied_list_of_revocations_and_reports_its_damage() {
+    let (home, other) = (Dirs::new(), Dirs::new());
+    let [admin, stolen] = ["ops", "shop"].map(|name| token(&home, &[name, "--role", "admin"]));
+    fs::create_dir_all(other.data()).unwrap();
+    let copy =
+        |from: &Dirs, to: &Dirs, file| fs::copy(from.data().join(file), to.data().join(file));
+    copy(&home, &other, "tokens.toml").unwrap();
+    expect(&other, "token revoke shop --data-dir data", 0, "");
+    let host = home.start();
+    let status = || ask(&host, &stolen, "GET", "/v1/queues").status;
+    let alarms = || ask(&host, &admin, "GET", "/v1/alarms").expect(200).json();
+    assert_eq!(status(), 200);
+
+    fs::write(home.data().join("tokens-revoked"), [0; 17]).unwrap();
+    until("the alarm", || {
+        alarms().to_string().contains("tokens-revoked")
+    });
+    copy(&other, &home, "tokens-revoked").unwrap();
+    until("the revocation", || status() == 401);
     until("the alarm to clear", || alarms()["active"] == 0);
 }
 

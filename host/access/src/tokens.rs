@@ -227,6 +227,12 @@ pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
     Ok(left)
 }
 
+/// Returns whether the tokens file at `path` is missing although the host has had tokens.
+#[must_use]
+pub fn is_missing(path: &Path) -> bool {
+    path.with_file_name(MARKER).exists() && path.try_exists().is_ok_and(|exists| !exists)
+}
+
 /// Makes the host require authentication by creating an empty tokens file, if none exists. Returns
 /// whether it created the file. The caller must hold the data directory's lock.
 ///

@@ -145,7 +145,9 @@ impl Security {
 
     fn reload_files(&self, always: bool) {
         // After an error, reload even an unchanged file, because the error may be transient.
-        self.reload_tokens(always || self.access.fault().is_some());
+        self.reload_tokens(
+            self.access.poll_revocations() || always || self.access.fault().is_some(),
+        );
         self.reload_certificate(always);
     }
 

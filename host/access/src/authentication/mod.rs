@@ -8,6 +8,7 @@ mod expiry;
 mod freshness;
 mod limits;
 mod reload;
+mod revocation_watch;
 mod sessions;
 mod waiting_caller;
 
@@ -79,6 +80,7 @@ struct AuthInner {
     local_limit: Option<DefaultDirectRateLimiter>,
     sessions: Sessions,
     expiry: expiry::ExpiryWatch,
+    revocations: revocation_watch::RevocationWatch,
     failures: limits::Failures,
     /// The rate limiter for audit entries about denied requests.
     refusals: limits::Refusals,
@@ -172,6 +174,7 @@ impl Access {
             local_limit: rate.map(limits::of_identity),
             sessions: Sessions::default(),
             expiry: expiry::ExpiryWatch::default(),
+            revocations: revocation_watch::RevocationWatch::default(),
             failures: limits::Failures::default(),
             refusals: limits::Refusals::default(),
             changes: watch::Sender::default(),

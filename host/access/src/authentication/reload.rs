@@ -75,7 +75,8 @@ impl Access {
             Ok(None) if is_missing => {
                 let fault = format!(
                     "tokens file \"{path}\" no longer exists, so all requests are rejected; \
-                     put the file back, create a token, or restart the host with --auth off",
+                     put the file back, create new tokens for all clients, or restart the host \
+                     with --auth off",
                     path = path.display()
                 );
                 let before = self.0.fault.swap(Some(Arc::new(fault.clone())));
@@ -154,11 +155,20 @@ impl Access {
         self.0.fault.load().as_deref().cloned()
     }
 
+    /// Checks the list of revoked tokens for changes. Returns whether the tokens must be reloaded
+    /// although their own file may be unchanged.
+    pub fn poll_revocations(&self) -> bool {
+        let path = self.0.path.as_deref().filter(|_| self.is_enforced());
+        path.is_some_and(|path| self.0.revocations.poll(path, &self.0.held.load().tokens))
+    }
+
     /// Returns the reason for the alarm `tokens-unusable`, or `None` if it should not be raised.
     pub fn alarm(&self) -> Option<String> {
         let is_empty = self.is_enforced() && self.has_no_tokens();
         let empty = "the tokens file has no tokens, so all requests are rejected";
-        self.fault().or_else(|| is_empty.then(|| empty.to_owned()))
+        self.fault()
+            .or_else(|| is_empty.then(|| empty.to_owned()))
+            .or_else(|| self.0.revocations.damage())
     }
 
     /// Returns the error message for clients if the host is rejecting all requests because its

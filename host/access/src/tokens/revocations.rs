@@ -21,28 +21,44 @@ const MAX_IDS: usize = 100_000;
 const MAX_BYTES: usize = MAX_IDS * (ID_DIGITS + 2);
 
 /// Returns the id by which a revoked token is listed, which is the end of its hash.
-pub(super) fn id_of(hash: &Hash) -> String {
+pub(crate) fn id_of(hash: &Hash) -> String {
     let end = hash.iter().skip(hash.len() - ID_DIGITS / 2);
     end.map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn list_path(tokens_path: &Path) -> PathBuf {
+/// Returns the path of the list that belongs to the tokens file at `tokens_path`.
+pub(crate) fn list_path(tokens_path: &Path) -> PathBuf {
     tokens_path.with_file_name("tokens-revoked")
 }
 
-fn read_oldest_first(tokens_path: &Path) -> Result<Vec<String>, TokensError> {
-    let path = list_path(tokens_path);
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(&path);
-    match file.and_then(|file| file.take(MAX_BYTES as u64).read_to_end(&mut bytes)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        read => read.map_err(|error| TokensError::io(&path, "read", error))?,
-    };
-    // Damage is skipped, because it must neither lock out all clients nor block a revocation.
-    let text = String::from_utf8_lossy(&bytes);
-    let words = text.split(|character: char| !character.is_ascii_hexdigit());
-    let ids = words.filter(|word| word.len() == ID_DIGITS);
-    Ok(ids.map(str::to_owned).collect())
+/// The contents of `tokens-revoked`.
+#[derive(Default)]
+pub(crate) struct List {
+    /// The readable ids, oldest first.
+    pub(crate) ids: Vec<String>,
+    /// Whether the file is empty or has other contents. Damage is skipped, because it must neither
+    /// lock out all clients nor block a revocation.
+    pub(crate) is_damaged: bool,
+}
+
+impl List {
+    /// Reads the list that belongs to the tokens file at `tokens_path`.
+    pub(crate) fn read(tokens_path: &Path) -> Result<Self, TokensError> {
+        let path = list_path(tokens_path);
+        let mut bytes = Vec::new();
+        let file = std::fs::File::open(&path);
+        match file.and_then(|file| file.take(MAX_BYTES as u64).read_to_end(&mut bytes)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
+            read => read.map_err(|error| TokensError::io(&path, "read", error))?,
+        };
+        let text = String::from_utf8_lossy(&bytes).to_ascii_lowercase();
+        let words = text.split(|character: char| !character.is_ascii_hexdigit());
+        let ids = words.filter(|word| word.len() == ID_DIGITS);
+        let ids: Vec<_> = ids.map(str::to_owned).collect();
+        let lines = text.trim_start_matches('\u{feff}').split_whitespace();
+        let is_damaged = ids.is_empty() || !lines.eq(&ids);
+        Ok(Self { ids, is_damaged })
+    }
 }
 
 /// Returns the ids of the revoked tokens for the tokens file at `tokens_path`.
@@ -50,7 +66,7 @@ fn read_oldest_first(tokens_path: &Path) -> Result<Vec<String>, TokensError> {
 /// # Errors
 /// Fails if the list exists but cannot be read.
 pub fn read(tokens_path: &Path) -> Result<BTreeSet<String>, TokensError> {
-    read_oldest_first(tokens_path).map(BTreeSet::from_iter)
+    List::read(tokens_path).map(|list| BTreeSet::from_iter(list.ids))
 }
 
 /// Adds `ids` to the revoked tokens for the tokens file at `tokens_path`. The caller must hold the
@@ -59,7 +75,7 @@ pub fn read(tokens_path: &Path) -> Result<BTreeSet<String>, TokensError> {
 /// # Errors
 /// Fails if the list cannot be read or written.
 pub fn add(tokens_path: &Path, mut ids: BTreeSet<String>) -> Result<(), TokensError> {
-    let mut all = read_oldest_first(tokens_path)?;
+    let mut all = List::read(tokens_path)?.ids;
     for known in &all {
         ids.remove(known);
     }

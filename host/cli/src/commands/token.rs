@@ -91,6 +91,7 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
         created,
         expires,
     };
+    warn_if_missing(context, path);
     let token = tokens::create(path, new).map_err(|error| failed(&error))?;
     let is_first = read(path)?.all().len() == 1;
     if context.screen.is_json() {
@@ -180,6 +181,18 @@ fn warn(context: &Context, role: Role, data: &Path) {
     }
 }
 
+/// Warns if the host's earlier tokens were lost together with their file.
+fn warn_if_missing(context: &Context, path: &Path) {
+    // A shared store restores the file.
+    if tokens::is_missing(path) && !tokens::shared::was_shared(path) {
+        context.screen.warn_incomplete(&format!(
+            "tokens file \"{}\" is missing, so all earlier tokens are rejected; put the file back, \
+             or create a new token for every client",
+            path.display()
+        ));
+    }
+}
+
 fn read(path: &Path) -> Result<Tokens, Failure> {
     let tokens = Tokens::read(path).map_err(|error| failed(&error))?;
     Ok(tokens.unwrap_or_default())
@@ -196,6 +209,7 @@ fn list(context: &Context, path: &Path) -> Result<(), Failure> {
         );
         return Err(Failure::coded(Code::NotFound, message));
     }
+    warn_if_missing(context, path);
     let tokens = read(path)?;
     for name in tokens.ignored() {
         let notice = tokens::revocations::notice(name);

@@ -3,6 +3,8 @@
 //! A backup cannot know of later revocations, so the operator must check the tokens. The warnings
 //! are printed even with --quiet.
 
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
 use std::path::Path;
 
 use oncue_access::tokens::shared::is_lost;
@@ -25,7 +27,13 @@ pub(super) fn of_directory(data: &Path) -> TokenSummary {
         required: !matches!(file, Ok(None)) || is_lost(&path),
         names: names.collect(),
         // Unusable token files must not prevent a backup of the messages.
-        revoked: revocations::read(&path).unwrap_or_default(),
+        revoked: revocations::read(&path).unwrap_or_else(|error| {
+            let _ = writeln!(
+                io::stderr(),
+                "warning: the backup lists no revoked tokens: {error}"
+            );
+            BTreeSet::new()
+        }),
     }
 }
 
