@@ -24,16 +24,13 @@ impl ChannelSender<'_> {
     /// Replaces the routing keys of `sent` if they name a queue that the sender may not write to.
     ///
     /// The new routing key is the name of the destination queue, `to`. Returns `None` if that name
-    /// is too long for a routing key. Extra keys stay only if the sender may write to all queues.
+    /// is too long for a routing key.
     #[cold]
     pub(super) fn with_permitted_keys(
         &self,
-        mut sent: Publication,
+        sent: Publication,
         to: &QueueName,
     ) -> Option<Publication> {
-        if self.rights.is_restricted && has_extra_keys(&sent) {
-            sent = sent.with_headers(&[(CC, None), (BCC, None)]);
-        }
         // Dead-lettering can later route the message to the queues that its routing keys name,
         // which would bypass the sender's permissions.
         let routes_by_name = self.shared.queue_state(to).is_some_and(|queue| {
@@ -76,14 +73,31 @@ impl ChannelSender<'_> {
         })
     }
 
-    /// Fails if the message names an exchange or a reply-to queue that the sender may not use.
+    /// Fails if the message has an exchange, extra routing keys or a reply-to queue that the sender
+    /// may not use.
     ///
     /// A message that returns from a cancelled move got its exchange's name here.
     pub(super) fn check_names(&self, put: &Put, is_returning: bool) -> Result<(), ApiError> {
         if !is_returning {
             self.check_exchange(put)?;
         }
+        self.check_extra_keys(put)?;
         self.check_reply_to(put)
+    }
+
+    /// Fails if the message has keys in `CC` or `BCC`, unless the sender may write to all queues.
+    pub(super) fn check_extra_keys(&self, put: &Put) -> Result<(), ApiError> {
+        // The keys cannot be removed instead, because a retry may need one to reach its queue.
+        if !self.rights.is_restricted || !put.header.amqp.as_ref().is_some_and(has_extra_keys) {
+            return Ok(());
+        }
+        let why = format!(
+            "the message has further routing keys in CC or BCC, which could lead a dead letter to \
+             any queue; give the token of the sending queue manager \"{sender}\" the right \
+             \"transfer\" on all queues",
+            sender = self.from
+        );
+        Err(ApiError::new(Code::NotPermitted, why))
     }
 
     /// Fails if the sender may not publish to the exchange that the message names as its origin.

@@ -413,6 +413,7 @@ impl Homes<'_> {
         for moved in cargo.messages {
             let (mut put, _) = sender.put_of(&moved.message, now)?;
             // The sender was the queue's home, so its record of each message's origin is trusted.
+            sender.check_extra_keys(&put)?;
             sender.check_reply_to(&put)?;
             put.queue = queue.clone();
             put.header.put_by = moved.put_by.filter(|name| name.len() <= MAX_TEXT);

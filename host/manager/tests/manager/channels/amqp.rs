@@ -173,8 +173,8 @@ fn a_sender_cannot_store_routing_keys_of_queues_that_it_may_not_transfer_to() {
 }
 
 #[test]
-fn only_a_sender_that_may_transfer_to_all_queues_keeps_extra_routing_keys() {
-    for (is_restricted, stored) in [(true, vec!["work"]), (false, vec!["work", "pay", "pay"])] {
+fn only_a_sender_that_may_transfer_to_all_queues_delivers_extra_routing_keys() {
+    for (is_restricted, queue) in [(true, DEAD), (false, "orders")] {
         let (mut paris, mut berlin) = pair();
         berlin.rights.is_restricted = is_restricted;
         let copies = ["CC", "BCC"].map(|it| (it, Some(FieldValue::Array(vec!["pay".into()]))));
@@ -185,9 +185,9 @@ fn only_a_sender_that_may_transfer_to_all_queues_keeps_extra_routing_keys() {
         };
         paris.rig.put_with("orders@berlin", "m", sent);
         paris.send_to(&mut berlin);
-        let arrived = only_header(&berlin.rig, "orders").amqp.unwrap();
+        let arrived = only_header(&berlin.rig, queue).amqp.unwrap();
         assert_eq!(arrived.exchange(), "events");
-        assert_eq!(arrived.all_routing_keys(), stored);
+        assert_eq!(arrived.all_routing_keys(), ["work", "pay", "pay"]);
     }
 }
 
