@@ -41,6 +41,8 @@ struct Overdue {
     /// The total deferral time to report in the alarm, or `None` while the alarm is held back for
     /// the [`GRACE`] period.
     lasted: Option<Millis>,
+    /// When the message expires, if it does.
+    expires: Option<Timestamp>,
 }
 
 /// Tracks messages that handlers have kept deferring for too long, in order to raise an alarm. At
@@ -67,7 +69,8 @@ impl RepeatedDeferrals {
         if lasted <= limit || lasted / DELAYS < delay {
             return;
         }
-        self.note_overdue(queue, id, lasted, now.after(delay), now);
+        let (due, expires) = (now.after(delay), message.header.expires);
+        self.note_overdue(queue, (id, expires), lasted, due, now);
     }
 
     /// Records that a handler has again postponed a message that has already waited too long. This
@@ -78,7 +81,7 @@ impl RepeatedDeferrals {
     fn note_overdue(
         &self,
         queue: &QueueName,
-        id: MessageId,
+        (id, expires): (MessageId, Option<Timestamp>),
         lasted: Millis,
         due: Timestamp,
         now: Timestamp,
@@ -88,6 +91,7 @@ impl RepeatedDeferrals {
             noticed: now,
             due,
             lasted: None,
+            expires,
         };
         let mut queues = self.0.lock();
         let overdue = queues.entry(queue.clone()).or_insert(first);
@@ -97,7 +101,7 @@ impl RepeatedDeferrals {
         }
         if overdue.id == id || overdue.lasted.is_some() {
             let is_raised = now.since(overdue.noticed) >= GRACE;
-            overdue.id = id;
+            (overdue.id, overdue.expires) = (id, expires);
             overdue.due = overdue.due.max(due);
             overdue.lasted = is_raised.then_some(lasted);
         }
@@ -114,7 +118,10 @@ impl RepeatedDeferrals {
     ) -> Vec<(QueueName, Option<String>)> {
         let mut alarms = Vec::new();
         self.0.lock().retain(|queue, overdue| {
-            let is_current = now < overdue.due.after(ALARM_TIME) && has_messages(queue);
+            // A queue that is empty because the message expired has not recovered.
+            let has_expired = overdue.expires.is_some_and(|time| time <= now);
+            let is_current =
+                now < overdue.due.after(ALARM_TIME) && (has_expired || has_messages(queue));
             let detail = overdue.lasted.filter(|_| is_current).map(|lasted| {
                 format!(
                     "queue \"{queue}\": message {id} has been deferred repeatedly for {duration}, \
@@ -141,11 +148,25 @@ mod tests {
             [1, 2].map(|it| format!("{it:024x}").parse::<MessageId>().expect("an id"));
         let defer = |id, second: u64| {
             let now = Timestamp(second * 1_000);
-            deferrals.note_overdue(&queue, id, 600_000, now.after(1_000), now);
+            deferrals.note_overdue(&queue, (id, None), 600_000, now.after(1_000), now);
             deferrals.alarms(now, |_| true).remove(0).1
         };
         assert_eq!(defer(finished, 0), None);
         let alarm = (1..=70).find_map(|second| defer(stuck, second));
         assert!(alarm.expect("an alarm").contains(&stuck.to_string()));
+    }
+
+    #[test]
+    fn the_alarm_outlasts_a_message_that_expires() {
+        let (queue, id) = (QueueName::replies(), "0".repeat(24).parse().expect("an id"));
+        let end = Timestamp(GRACE + 1_000);
+        for (expires, stays) in [(end, true), (end.after(1), false)] {
+            let deferrals = RepeatedDeferrals::default();
+            for now in [Timestamp(0), Timestamp(GRACE)] {
+                deferrals.note_overdue(&queue, (id, Some(expires)), 600_000, end, now);
+            }
+            let alarm = deferrals.alarms(end, |_| false).remove(0).1;
+            assert_eq!(alarm.is_some(), stays);
+        }
     }
 }
