@@ -174,6 +174,9 @@ impl Session {
             );
             return Err(ApiError::new(Code::CommitUnknown, detail));
         }
+        if has_key {
+            handle.homes().note_keyed_forward(queue, &own);
+        }
         // A put that is disabled here is refused here, unless it may be a retry.
         home.is_repeat_only = !own.put;
         if own.put {

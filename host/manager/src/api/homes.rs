@@ -58,6 +58,12 @@ impl Homes<'_> {
         attributes.filter(|it| it.home.is_some())
     }
 
+    /// Raises `keys-unchecked` if a put with a key, which is about to be forwarded to the home of
+    /// `queue`, may have waited too long while this host was suspended.
+    pub fn note_keyed_forward(self, queue: &QueueName, own: &QueueAttributes) {
+        (self.shared).report_suspended_forward(queue, own.idempotency_window);
+    }
+
     /// Returns the attributes of the channel to use for forwarding client requests to `manager`.
     ///
     /// # Errors

@@ -88,6 +88,9 @@ impl StoreState {
     pub(super) fn check_stall_alarm(&self, cx: &mut Context, now: Timestamp) {
         if self.stopped.is_none() {
             let stall = cx.shared.store.is_stalled().then_some(StopReason::Stalled);
+            if stall.is_some() {
+                cx.shared.channels.late.suspension.note_stall(now);
+            }
             let detail = stall.map(stop_detail);
             cx.set_alarm(Subject::Host, Alarm::StoreStopped, detail, now);
         }

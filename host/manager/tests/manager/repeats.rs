@@ -208,6 +208,16 @@ fn a_retry_that_waited_at_a_suspended_host_raises_an_alarm() {
 }
 
 #[test]
+fn a_retry_that_waited_at_a_suspended_forwarder_raises_an_alarm() {
+    for (minutes, is_raised) in [(4, false), (11, true)] {
+        let mut rig = suspended_after(put_keyed, minutes);
+        let queue = "q".parse().unwrap();
+        (rig.handle.homes()).note_keyed_forward(&queue, &Default::default());
+        assert_eq!(reports_unchecked_keys(&mut rig), is_raised);
+    }
+}
+
+#[test]
 fn a_suspension_raises_no_alarm_for_a_put_that_cannot_be_a_missed_retry() {
     let put_plain: fn(&mut Rig) = |rig| drop(rig.put("q", "body"));
     let put_new: fn(&mut Rig) = |rig| drop(rig.put_all(vec![keyed("new", "body")]).unwrap());

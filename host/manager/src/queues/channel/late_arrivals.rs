@@ -27,6 +27,9 @@ const MAX_TURN_GAP: Millis = 5_000;
 /// How long a resumed host may take to read the requests that have waited for it, in milliseconds.
 const CATCH_UP_TIME: Millis = 10_000;
 
+/// How long after a stall of the store clients may still retry their stalled puts, in milliseconds.
+const RETRY_TIME: Millis = 60_000;
+
 /// Detects that the host was suspended, for example by SIGSTOP. A request does not say when it was
 /// sent, so any request that is read just afterwards may have waited for the whole suspension.
 #[derive(Default)]
@@ -49,6 +52,14 @@ impl Suspension {
             (self.caught_up_at).store(now.after(CATCH_UP_TIME).0, Ordering::Release);
         }
         self.last_turn.store(now.0, Ordering::Release);
+    }
+
+    /// Records that the store is stalled on its disk. This counts as a suspension, because a key's
+    /// window runs while its commit waits.
+    pub(crate) fn note_stall(&self, now: Timestamp) {
+        let began = self.began(now).unwrap_or(now);
+        self.began.store(began.0, Ordering::Relaxed);
+        (self.caught_up_at).store(now.after(RETRY_TIME).0, Ordering::Release);
     }
 
     /// Returns the start of the suspension from which the host is still catching up, if any.
@@ -128,6 +139,21 @@ impl ManagerState {
         }
     }
 
+    /// Reports a put with a key that is about to be forwarded to the home of `queue`, if it may
+    /// have waited here for more than half of `window`. The home cannot know of that wait.
+    pub(crate) fn report_suspended_forward(&self, queue: &QueueName, window: Millis) {
+        let (late, now) = (&self.channels.late, self.now());
+        if let Some(began) = late.suspension.began(now)
+            && window > 0
+            && self.channels.windows.is_late(queue, window, began, now)
+        {
+            tracing::warn!(%queue,
+                "forwarding a put whose idempotency key may have expired while the host was \
+                 suspended");
+            late.queues.note(queue, now);
+        }
+    }
+
     #[cold]
     fn report_puts_waiting_since(&self, began: Timestamp, unit: &mut Unit) {
         let (now, mut late) = (self.now(), BTreeMap::<_, Vec<_>>::new());
@@ -147,5 +173,30 @@ impl ManagerState {
                  suspended");
         }
         unit.writes.extend(self.channels.late.raise(&late, now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_store_counts_as_a_suspension_until_clients_have_retried() {
+        let suspension = Suspension::default();
+        let run_until = |seconds: std::ops::Range<u64>, is_stalled| {
+            let mut began = None;
+            for now in seconds.map(|second| Timestamp(second * 1_000)) {
+                suspension.note_turn(now);
+                if is_stalled {
+                    suspension.note_stall(now);
+                }
+                began = suspension.began(now);
+            }
+            began
+        };
+        assert_eq!(run_until(1..10, false), None);
+        assert_eq!(run_until(10..700, true), Some(Timestamp(10_000)));
+        assert_eq!(run_until(700..750, false), Some(Timestamp(10_000)));
+        assert_eq!(run_until(750..770, false), None);
     }
 }
