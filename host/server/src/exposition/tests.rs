@@ -211,8 +211,20 @@ async fn counts_are_those_of_the_messages() {
         .put(vec![wrong], None)
         .await
         .expect_err("it is refused");
-    let page = scrape(&app, "/metrics", Format::OpenMetrics).await;
-    let page = parse(Format::OpenMetrics, &page);
+    // The scheduler evaluates a queue only after the put has returned.
+    let held = "oncue_queues_held{reason=\"no-process\"}";
+    let evaluated = async {
+        loop {
+            let page = scrape(&app, "/metrics", Format::OpenMetrics).await;
+            let page = parse(Format::OpenMetrics, &page);
+            if (value(&page, "oncue_queues_held", held) - 2.0).abs() < 1e-9 {
+                return page;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    let page = tokio::time::timeout(std::time::Duration::from_secs(60), evaluated).await;
+    let page = page.expect("both queues are held");
     let put = |result: &str| {
         let series = format!("oncue_messages_put_total{{result=\"{result}\",by=\"application\"}}");
         value(&page, "oncue_messages_put", &series)
@@ -223,8 +235,6 @@ async fn counts_are_those_of_the_messages() {
     assert!((value(&page, ready, ready) - 4.0).abs() < 1e-9);
     let bytes = "oncue_queue_bytes";
     assert!((value(&page, bytes, bytes) - 20.0).abs() < 1e-9);
-    let held = "oncue_queues_held{reason=\"no-process\"}";
-    assert!((value(&page, "oncue_queues_held", held) - 2.0).abs() < 1e-9);
     let detailed = scrape(&app, "/metrics/detailed?queue=or*", Format::OpenMetrics).await;
     let detailed = parse(Format::OpenMetrics, &detailed);
     let ready = "oncue_detailed_queue_messages_ready";
