@@ -117,7 +117,7 @@ fn a_running_host_reads_tokens_again_and_never_opens_itself() {
     std::fs::remove_file(&path).expect("removed");
     assert!(access.reload(false));
     assert!(access.is_enforced());
-    refused(&access, Some(&second), "is not known to this host");
+    refused(&access, Some(&second), "cannot use its tokens file");
 }
 
 #[test]

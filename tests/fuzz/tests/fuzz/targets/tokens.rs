@@ -19,6 +19,9 @@ fn revoking_a_token_leaves_the_others_as_they_were() {
         assert_eq!(names.len(), tokens.all().len());
         if let Some((first, others)) = tokens.all().split_first() {
             revoke(file.path(), &first.identity.name).expect("it is revoked");
+            // Mutants share hashes, so the list would also hide other tokens and later inputs.
+            let list = folder.path().join("tokens-revoked");
+            std::fs::remove_file(list).expect("the revocation was recorded");
             assert_eq!(read().expect("what was written is read").all(), others);
         }
         Ok(())
