@@ -27,6 +27,9 @@ const MAX_TURN_GAP: Millis = 5_000;
 /// How long a resumed host may take to read the requests that have waited for it, in milliseconds.
 const CATCH_UP_TIME: Millis = 10_000;
 
+/// How long a commit has already waited when the store reports a stall, in milliseconds.
+const STALL_TIME: Millis = 60_000;
+
 /// How long after a stall of the store clients may still retry their stalled puts, in milliseconds.
 const RETRY_TIME: Millis = 60_000;
 
@@ -57,7 +60,8 @@ impl Suspension {
     /// Records that the store is stalled on its disk. This counts as a suspension, because a key's
     /// window runs while its commit waits.
     pub(crate) fn note_stall(&self, now: Timestamp) {
-        let began = self.began(now).unwrap_or(now);
+        let began = Timestamp(now.0.saturating_sub(STALL_TIME));
+        let began = self.began(now).map_or(began, |earlier| earlier.min(began));
         self.began.store(began.0, Ordering::Relaxed);
         (self.caught_up_at).store(now.after(RETRY_TIME).0, Ordering::Release);
     }
@@ -194,8 +198,8 @@ mod tests {
             }
             began
         };
-        assert_eq!(run_until(1..10, false), None);
-        assert_eq!(run_until(10..700, true), Some(Timestamp(10_000)));
+        assert_eq!(run_until(1..70, false), None);
+        assert_eq!(run_until(70..700, true), Some(Timestamp(10_000)));
         assert_eq!(run_until(700..750, false), Some(Timestamp(10_000)));
         assert_eq!(run_until(750..770, false), None);
     }
