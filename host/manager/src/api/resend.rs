@@ -352,8 +352,8 @@ impl Messages<'_> {
         original: &Message,
         copy: &PutRequest,
     ) -> Result<(), ApiError> {
-        // Accepting a restore does not mean that such a message is unhandled. The operator is told
-        // to keep the handled ones, because the inbox table recognizes their ids.
+        // Accepting a restore does not mean that such a message is unhandled. Handled messages
+        // stay on their queues, because the inbox table recognizes their ids.
         if !self.shared.is_restored(original) {
             return Ok(());
         }
