@@ -14,6 +14,9 @@ const JSON_TYPES: [u32; 2] = [114, 3802];
 /// How serde describes the buffer through which it reads flattened fields and untagged enums.
 const BUFFER: &str = "any value";
 
+/// How `serde_json::Value` describes itself.
+const JSON_VALUE: &str = "any valid JSON value";
+
 thread_local! {
     /// Whether a `numeric` of the current row was refused. An adapter may ignore that error.
     static HAS_REFUSED_NUMERIC: Cell<bool> = const { Cell::new(false) };
@@ -184,6 +187,11 @@ fn check_unambiguous<V: Expected>(visitor: &V) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns whether `visitor` describes the value that it expects as `description`.
+fn expects(visitor: &dyn Expected, description: &str) -> bool {
+    visitor.to_string() == description
+}
+
 /// Returns whether `value` is SQL's `NULL` or JSON's `null`.
 fn is_null(value: &Value) -> bool {
     match value {
@@ -282,12 +290,18 @@ impl<'de> Deserializer<'de> for Field {
             Scalar::Null => visitor.visit_unit(),
             Scalar::Boolean(value) => visitor.visit_bool(value),
             Scalar::Integer(value) => visitor.visit_i64(value),
+            // `serde_json::Value` would silently turn these values into `null`.
+            Scalar::Float(value) if !value.is_finite() && expects(&visitor, JSON_VALUE) => {
+                Err(Error::custom(format!(
+                    "JSON cannot hold the float {value}; read the column as f64, or cast it to text"
+                )))
+            }
             Scalar::Float(value) => visitor.visit_f64(value),
             Scalar::Bytes(bytes) => {
                 SeqDeserializer::new(bytes.into_iter()).deserialize_any(visitor)
             }
             // The buffer hides the field's type, and serde may ignore a mismatch.
-            Scalar::Numeric(_) if (&visitor as &dyn Expected).to_string() == BUFFER => {
+            Scalar::Numeric(_) if expects(&visitor, BUFFER) => {
                 HAS_REFUSED_NUMERIC.set(true);
                 Err(buffered_numeric())
             }
