@@ -58,6 +58,10 @@ pub use crc32c::crc32c as checksum;
 pub use error::{CommitError, StoreError, key_reused};
 use histogram::Distribution;
 
+/// The number of seconds that a commit or a read may wait for the disk before the store counts as
+/// stalled.
+pub const STALL_SECONDS: u64 = 60;
+
 /// Storage for messages, plugin state, definitions and task records.
 ///
 /// Methods may be called from any thread. `take`, `release` and `claim_due` only change memory,

@@ -8,11 +8,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::STALL_SECONDS;
 use crate::clock::Clock;
-
-/// The number of seconds that a commit or a read may wait for the disk before the store counts as
-/// stalled.
-const STALL_SECONDS: u64 = 60;
 
 /// The time for which reads must keep failing before the failure counts as persistent.
 const PERSISTENT_AFTER: Duration = Duration::from_secs(10);

@@ -11,7 +11,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{StateWrite, Unit};
-use oncue_store::{Store, StoreError};
+use oncue_store::{STALL_SECONDS, Store, StoreError};
 
 use super::write_row;
 use crate::queues::ManagerState;
@@ -28,7 +28,7 @@ const MAX_TURN_GAP: Millis = 5_000;
 const CATCH_UP_TIME: Millis = 10_000;
 
 /// How long a commit has already waited when the store reports a stall, in milliseconds.
-const STALL_TIME: Millis = 60_000;
+const STALL_TIME: Millis = STALL_SECONDS * 1_000;
 
 /// How long after a stall of the store clients may still retry their stalled puts, in milliseconds.
 const RETRY_TIME: Millis = 60_000;
