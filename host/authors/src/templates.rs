@@ -328,6 +328,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
         files: &[
             MANIFEST,
             text!("handler.c", "c/handler.c"),
+            text!("oncue/charsets.c", "c/charsets.c"),
             text!("oncue/http.c", "c/http.c"),
             text!("oncue/http.h", "c/http.h"),
             text!("oncue/json.c", "c/json.c"),

@@ -181,6 +181,7 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     kit.fails("symbol", "", "JSON cannot hold a symbol");
     kit.fails("data-view", "", "JSON cannot hold a DataView");
     kit.fails("inherited-put", "", "priority must be a whole number");
+    kit.fails("unset-queue", "", "queue must be a string");
     kit.fails("inherited-get", "", "correlationId must be a string");
     kit.fails("inherited-properties", "", "properties.region is inherited");
     kit.fails("map-options", "", "not a Map");
@@ -218,6 +219,7 @@ fn the_python_kit_does_a_handlers_usual_work() {
     kit.puts("ambiguous", "2024-03-31T02:30", "False False");
     kit.puts("ambiguous", "2024-10-27T02:30", "True True");
     kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
+    kit.fails("unset-queue", "", "queue must be str");
     kit.fails("unset-filter", "", "correlation_id must be str");
     kit.fails("colliding-keys", "", "both become \"7\" in JSON");
     for case in ["late-job", "polled-worker", "late-async-job"] {
@@ -408,6 +410,9 @@ fn the_c_kit_does_a_handlers_usual_work() {
     kit.fails("http-truncated", &echo, "shorter than its Content-Length");
     kit.puts("locale", "de_DE.UTF-8", "000");
     kit.puts("locale", "C.UTF-8", "111");
+    kit.puts("iconv", "Übel 5€", "Übel 5€|");
+    kit.puts("iconv", "Müller Łódź", "Müller |Łódź");
+    kit.fails("unset-property", "", "\"tenant\" is NULL");
     kit.puts("zone", "UTC0", "set");
     kit.fails("zone", "CET-1CEST", "always UTC");
 }

@@ -251,6 +251,9 @@ static oncue_error_t *lend_put(const oncue_put_t *put, put_arguments_t *lent) {
     if (put->expiry > INT64_MAX) {
         return oncue_retry(0, "the expiry of a put is negative; use 0 for none");
     }
+    for (const char *const *pair = put->properties; pair != NULL && *pair != NULL; pair += 2) {
+        if (pair[1] == NULL) return oncue_retry(0, "the value of property \"%s\" is NULL", *pair);
+    }
     lent->queue = lend(put->queue);
     lent->content = (oncue_handler_types_content_t){
         .tag = ONCUE_HANDLER_TYPES_CONTENT_BYTES,
@@ -374,6 +377,7 @@ oncue_error_t *oncue_request_message(const oncue_put_t *request, uint64_t wait,
 }
 
 oncue_error_t *oncue_get_message(const oncue_message_t **message, const oncue_get_t *get) {
+    if (get->queue == NULL) return oncue_retry(0, "the queue of oncue_get is NULL; pass its name");
     if ((get->filter == ONCUE_ANY) != (get->value == NULL)) {
         return oncue_retry(0, "oncue_get needs both a filter and a non-NULL value, or neither");
     }

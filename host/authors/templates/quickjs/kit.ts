@@ -305,11 +305,17 @@ export interface GetOptions {
 }
 
 /**
- * Takes a message from a queue of `grants.get`, or by default from the handler's own queue, as part
- * of the unit of work. Returns undefined if there is none, or if the unit should end now.
+ * Takes a message from the handler's own queue or from a queue of `grants.get`, as part of the unit
+ * of work. Without arguments, it reads the handler's own queue. Returns undefined if there is no
+ * message, or if the unit should end now.
  * @throws {Refusal}
  */
-export function get(queue?: string, options: GetOptions = {}): Message | undefined {
+export function get(...args: [] | [queue: string, options?: GetOptions]): Message | undefined {
+  const [queue, options = {}] = args;
+  // A missing name, such as an unset config key, must not select the handler's own queue.
+  if (args.length > 0 && typeof queue !== "string") {
+    throw new TypeError(`queue must be a string, not ${queue}`);
+  }
   if (typeof options !== "object") throw new TypeError("the options of a get must be an object");
   refuseMap(options);
   if ("queue" in options) throw new TypeError("pass the queue as the first argument of get");

@@ -8,20 +8,20 @@ from wit_world.imports import exchanges, queues
 
 from ._failures import ask
 from ._messages import Message, Metadata, PutOptions, outgoing, to_metadata
-from ._values import milliseconds, optional, required
+from ._values import milliseconds, required
 
 # The number of messages that `browse` asks the host for at a time.
 PAGE = 100
-# The default of a filter. None is refused, because it usually comes from a message without the id.
+# The default of a selector. None is refused, because it usually comes from a missing id or setting.
 _ANY: Any = object()
 
 
-def _filter(value: str, name: str) -> str | None:
+def _selector(value: str, name: str) -> str | None:
     return None if value is _ANY else required(value, str, name)
 
 
 def get(
-    queue: str | None = None,
+    queue: str = _ANY,
     *,
     wait: timedelta | None = None,
     id: str = _ANY,
@@ -39,13 +39,13 @@ def get(
         None if no message matches, or if the host wants the unit of work to end.
 
     Raises:
-        TypeError: `id` or `correlation_id` is None.
+        TypeError: `queue`, `id` or `correlation_id` is None.
     """
     options = queues.GetOptions(
-        queue=optional(queue, str, "queue"),
+        queue=_selector(queue, "queue"),
         wait=milliseconds(wait, "wait"),
-        id=_filter(id, "id"),
-        correlation_id=_filter(correlation_id, "correlation_id"),
+        id=_selector(id, "id"),
+        correlation_id=_selector(correlation_id, "correlation_id"),
     )
     got = ask(queues.get, options)
     return Message(got.value) if isinstance(got, queues.Got_Message) else None

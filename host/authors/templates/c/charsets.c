@@ -1,0 +1,44 @@
+// Corrects iconv. Older versions of wasi-libc convert in the current locale, which corrupts memory
+// unless that locale is UTF-8. All versions write '*' for a character that the target encoding
+// lacks, whereas programs written for glibc expect an error. build.sh redirects calls with --wrap.
+
+#define _DEFAULT_SOURCE
+#include <errno.h>
+#include <iconv.h>
+#include <locale.h>
+
+#define FAILED ((size_t)-1)
+
+size_t __real_iconv(iconv_t converter, char **in, size_t *in_left, char **out, size_t *out_left);
+
+// Converts one character at a time, so that an error leaves the pointers at the failing character.
+static size_t convert(iconv_t converter, char **in, size_t *in_left, char **out, size_t *out_left) {
+    for (size_t offered = 1; *in_left > 0;) {
+        char *from = *in, *to = *out;
+        size_t unread = offered, room = *out_left;
+        const size_t replaced = __real_iconv(converter, &from, &unread, &to, &room);
+        if (replaced != 0 && replaced != FAILED) {
+            errno = EILSEQ;
+            return FAILED;
+        }
+        *in_left -= offered - unread;
+        *in = from;
+        *out = to;
+        *out_left = room;
+        // EINVAL means that the character continues in the next byte.
+        if (replaced == FAILED && (errno != EINVAL || unread == *in_left)) return FAILED;
+        offered = unread + 1;
+    }
+    return 0;
+}
+
+size_t __wrap_iconv(iconv_t converter, char **in, size_t *in_left, char **out, size_t *out_left) {
+    if (in == NULL || *in == NULL) return __real_iconv(converter, in, in_left, out, out_left);
+    const locale_t utf8 = newlocale(LC_CTYPE_MASK, "C.UTF-8", (locale_t)0);
+    if (utf8 == (locale_t)0) return FAILED;
+    const locale_t previous = uselocale(utf8);
+    const size_t result = convert(converter, in, in_left, out, out_left);
+    uselocale(previous);
+    freelocale(utf8);
+    return result;
+}
