@@ -21,7 +21,8 @@ pub(super) struct ChannelSender<'a> {
 }
 
 impl ChannelSender<'_> {
-    /// Replaces the routing keys of `sent` if they name a queue that the sender may not write to.
+    /// Replaces the routing key of `sent` if it names a queue that the sender may not write to. A
+    /// message with extra keys is left to [`Self::check_extra_keys`].
     ///
     /// The new routing key is the name of the destination queue, `to`. Returns `None` if that name
     /// is too long for a routing key.
@@ -31,6 +32,9 @@ impl ChannelSender<'_> {
         sent: Publication,
         to: &QueueName,
     ) -> Option<Publication> {
+        if !self.rights.is_restricted || has_extra_keys(&sent) {
+            return Some(sent);
+        }
         // Dead-lettering can later route the message to the queues that its routing keys name,
         // which would bypass the sender's permissions.
         let routes_by_name = self.shared.queue_state(to).is_some_and(|queue| {

@@ -9,6 +9,7 @@ use oncue_store::Browsed;
 
 use super::Listing;
 use crate::api::redactor::Redactor;
+use crate::contract::amqp::has_extra_keys;
 use crate::contract::status::VisibleQueues;
 
 /// The maximum number of dead letters in one redrive or discard.
@@ -111,12 +112,13 @@ impl DeadLetterFilter {
     /// `not-permitted` dead letter lacked. Other dead letters were allowed when they were put.
     pub(super) fn authorizes(&self, header: &Header, record: &DeadLetter) -> bool {
         let reply_queues = || private_reply_queues(header.reply_to.as_ref(), header.amqp.as_ref());
-        // The sender may have lacked the right to name this exchange.
-        let names_exchange = (header.amqp.as_ref()).is_some_and(|it| !it.exchange().is_empty());
+        // The sender may have lacked the right to name this exchange or these keys.
+        let needs_operator = (header.amqp.as_ref())
+            .is_some_and(|it| !it.exchange().is_empty() || has_extra_keys(it));
         record.reason != DeadLetterReason::NotPermitted
             || self.is_operator
             || (self.writable.has(&record.queue)
-                && !names_exchange
+                && !needs_operator
                 && reply_queues().iter().all(|it| self.writable.has(it)))
     }
 

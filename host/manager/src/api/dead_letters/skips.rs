@@ -131,7 +131,7 @@ impl SkipReason {
                 "the message was dead-lettered because its sender lacked permission for the \
                  destination. To deliver it on your own authority, redrive it by id or with \
                  --reason not-permitted, as an operator or with the right \"put\" on that queue. \
-                 A message from an exchange needs an operator"
+                 A message from an exchange, or with keys in CC or BCC, needs an operator"
             }
             Self::RepeatsTransaction => {
                 "a redrive could repeat a database transaction. Follow the steps in the dead \

@@ -153,12 +153,14 @@ fn an_amqp_reply_address_names_the_same_queue_after_a_channel() {
 
 #[test]
 fn a_sender_cannot_store_routing_keys_of_queues_that_it_may_not_transfer_to() {
-    for (key, copy, stored) in [
-        ("vault", "audit", vec!["orders"]),
-        ("orders", "vault", vec!["orders"]),
-        ("orders", "audit", vec!["orders", "audit"]),
+    for (key, copy, queue, stored) in [
+        ("vault", "vault", "orders", vec!["orders"]),
+        ("audit", "audit", "orders", vec!["audit", "audit"]),
+        ("orders", "vault", DEAD, vec!["orders", "vault"]),
+        ("orders", "audit", DEAD, vec!["orders", "audit"]),
     ] {
         let (mut paris, mut berlin) = pair();
+        berlin.rights.is_restricted = true;
         berlin.rights.queues = VisibleQueues::by(|it| it.as_str() != "vault");
         let copies = [("CC", Some(FieldValue::Array(vec![copy.into()])))];
         let sent = PutOptions {
@@ -167,7 +169,7 @@ fn a_sender_cannot_store_routing_keys_of_queues_that_it_may_not_transfer_to() {
         };
         paris.rig.put_with("orders@berlin", "m", sent);
         paris.send_to(&mut berlin);
-        let arrived = only_header(&berlin.rig, "orders").amqp.unwrap();
+        let arrived = only_header(&berlin.rig, queue).amqp.unwrap();
         assert_eq!(arrived.all_routing_keys(), stored);
     }
 }
@@ -224,20 +226,37 @@ fn a_sender_needs_the_right_to_name_an_exchange_and_its_users_do_not_look_local(
         ("granted", "key")
     );
     assert_eq!(arrived.properties().user_id, Some(&b"bank@paris"[..]));
-    assert_eq!(berlin.rig.depth(DEAD), 2);
+    // The later message of the group must not overtake the refused one.
+    only_an_operator_redrives(&mut berlin, 2);
+}
+
+fn only_an_operator_redrives(site: &mut Site, dead_letters: u64) {
+    assert_eq!(site.rig.depth(DEAD), dead_letters);
     for is_operator in [false, true] {
         let filter = DeadLetterFilter {
             reason: Some("not-permitted".to_owned()),
             is_operator,
             ..DeadLetterFilter::default()
         };
-        let (handle, dead) = (berlin.rig.handle.clone(), name(DEAD));
-        let done = berlin
-            .rig
-            .ask(handle.dead_letters().redrive(&dead, &filter));
-        // The later message of the group must not overtake the refused one.
-        assert_eq!(done.unwrap().done, 2 * u64::from(is_operator));
+        let (handle, dead) = (site.rig.handle.clone(), name(DEAD));
+        let done = site.rig.ask(handle.dead_letters().redrive(&dead, &filter));
+        assert_eq!(done.unwrap().done, dead_letters * u64::from(is_operator));
     }
+}
+
+#[test]
+fn only_an_operator_redrives_extra_keys_that_a_channel_refused() {
+    let (mut paris, mut berlin) = pair();
+    berlin.rights.is_restricted = true;
+    let copies = [("BCC", Some(FieldValue::Array(vec!["pay".into()])))];
+    let route = Publication::routed("", "orders").unwrap();
+    let sent = PutOptions {
+        amqp: Some(route.with_headers(&copies)),
+        ..PutOptions::default()
+    };
+    paris.rig.put_with("orders@berlin", "m", sent);
+    paris.send_to(&mut berlin);
+    only_an_operator_redrives(&mut berlin, 1);
 }
 
 fn declare_delay(site: &mut Site, queue: &str, next: &str) {
