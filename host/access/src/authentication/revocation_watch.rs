@@ -12,7 +12,8 @@ use crate::tokens::revocations::{List, id_of, list_path};
 
 const DAMAGED: &str = "the list of revoked tokens, \"tokens-revoked\", is damaged, so an old \
     tokens.toml could make a revoked token valid again. Check \"oncue token list\" for such \
-    tokens. Then restore the list, or delete it";
+    tokens. Then restore the list, or remove the lines that are not ids. Delete the file if no id \
+    is left";
 
 #[derive(Default)]
 pub(super) struct RevocationWatch(Mutex<LastRead>);

@@ -17,8 +17,12 @@ const ID_DIGITS: usize = 16;
 /// The number of revocations that the file keeps. Beyond that, the oldest are dropped.
 const MAX_IDS: usize = 100_000;
 
+/// The first line of a rewritten list that was damaged. It keeps the alarm raised, because the lost
+/// revocations are still missing.
+const DAMAGE_MARK: &str = "# This list was damaged, so revocations may be missing.\n";
+
 /// The number of bytes that are read from the file, which allows for CRLF line endings.
-const MAX_BYTES: usize = MAX_IDS * (ID_DIGITS + 2);
+const MAX_BYTES: usize = MAX_IDS * (ID_DIGITS + 2) + DAMAGE_MARK.len();
 
 /// Returns the id by which a revoked token is listed, which is the end of its hash.
 pub(crate) fn id_of(hash: &Hash) -> String {
@@ -75,7 +79,8 @@ pub fn read(tokens_path: &Path) -> Result<BTreeSet<String>, TokensError> {
 /// # Errors
 /// Fails if the list cannot be read or written.
 pub fn add(tokens_path: &Path, mut ids: BTreeSet<String>) -> Result<(), TokensError> {
-    let mut all = List::read(tokens_path)?.ids;
+    let list = List::read(tokens_path)?;
+    let mut all = list.ids;
     for known in &all {
         ids.remove(known);
     }
@@ -84,7 +89,9 @@ pub fn add(tokens_path: &Path, mut ids: BTreeSet<String>) -> Result<(), TokensEr
     }
     all.extend(ids);
     all.drain(..all.len().saturating_sub(MAX_IDS));
-    replace(&list_path(tokens_path), &(all.join("\n") + "\n"))
+    let mark = if list.is_damaged { DAMAGE_MARK } else { "" };
+    let text = format!("{mark}{}\n", all.join("\n"));
+    replace(&list_path(tokens_path), &text)
 }
 
 /// Returns the warning about the revoked token `name`, which the tokens file still lists.
@@ -99,6 +106,19 @@ pub fn notice(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_damaged_list_stays_damaged_after_further_revocations() {
+        let data = tempfile::tempdir().expect("a directory");
+        let path = crate::tokens::Tokens::path(data.path());
+        std::fs::write(list_path(&path), "0123").expect("written");
+        let ids = ["a", "b"].map(|digit| digit.repeat(ID_DIGITS));
+        for id in ids.clone() {
+            add(&path, BTreeSet::from([id])).expect("saved");
+            assert!(List::read(&path).expect("readable").is_damaged);
+        }
+        assert_eq!(read(&path).expect("readable"), BTreeSet::from(ids));
+    }
 
     #[test]
     fn a_full_list_drops_its_oldest_revocation() {
