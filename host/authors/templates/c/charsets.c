@@ -2,10 +2,11 @@
 // unless that locale is UTF-8. All versions write '*' for a character that the target encoding
 // lacks, whereas programs written for glibc expect an error. build.sh redirects calls with --wrap.
 
-#define _DEFAULT_SOURCE
 #include <errno.h>
 #include <iconv.h>
 #include <locale.h>
+#include <stdbool.h>
+#include <stdlib.h>
 
 #define FAILED ((size_t)-1)
 
@@ -34,11 +35,10 @@ static size_t convert(iconv_t converter, char **in, size_t *in_left, char **out,
 
 size_t __wrap_iconv(iconv_t converter, char **in, size_t *in_left, char **out, size_t *out_left) {
     if (in == NULL || *in == NULL) return __real_iconv(converter, in, in_left, out, out_left);
-    const locale_t utf8 = newlocale(LC_CTYPE_MASK, "C.UTF-8", (locale_t)0);
-    if (utf8 == (locale_t)0) return FAILED;
-    const locale_t previous = uselocale(utf8);
+    // Older versions of wasi-libc ignore uselocale here, so the global locale must change.
+    const bool is_utf8 = MB_CUR_MAX > 1;
+    if (!is_utf8) setlocale(LC_CTYPE, "C.UTF-8");
     const size_t result = convert(converter, in, in_left, out, out_left);
-    uselocale(previous);
-    freelocale(utf8);
+    if (!is_utf8) setlocale(LC_CTYPE, "C");
     return result;
 }
