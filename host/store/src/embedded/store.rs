@@ -135,7 +135,9 @@ impl Store for EmbeddedStore {
         max: usize,
     ) -> Result<Vec<Due>, StoreError> {
         self.with(|engine, index| {
-            index.expire_keys(now);
+            // A retry that waits for a slow disk must still find the key of its first attempt.
+            let waiting = self.shared.inbox.lock().first_uncommitted_put();
+            index.expire_keys(waiting.map_or(now, |time| time.min(now)));
             index.claim_due(engine, owner, now, max)
         })
     }

@@ -114,6 +114,7 @@ impl Committer {
             return false;
         }
         inbox.in_flight = true;
+        inbox.first_taken_put = inbox.first_waiting_put();
         if inbox.units.len() <= BATCH_UNITS_MAX && inbox.bytes <= BATCH_BYTES_MAX {
             std::mem::swap(units, &mut inbox.units);
             inbox.bytes = 0;

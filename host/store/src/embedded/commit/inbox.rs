@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
 
 use super::uncommitted::TrackedPut;
@@ -37,9 +38,22 @@ pub(crate) struct Inbox {
     /// Whether the commit thread is still processing units of work that it has taken from this
     /// queue.
     pub(crate) in_flight: bool,
+    /// The time of the first put among the units that the commit thread has last taken.
+    pub(crate) first_taken_put: Option<Timestamp>,
 }
 
 impl Inbox {
+    /// Returns the time of the first put that is not committed yet.
+    pub(crate) fn first_uncommitted_put(&self) -> Option<Timestamp> {
+        let taken = self.first_taken_put.filter(|_| self.in_flight);
+        taken.or_else(|| self.first_waiting_put())
+    }
+
+    pub(crate) fn first_waiting_put(&self) -> Option<Timestamp> {
+        let first = self.units.iter().find_map(|it| it.unit.puts.first());
+        first.map(|put| put.header.put_time)
+    }
+
     pub(crate) fn has_work(&self) -> bool {
         !self.units.is_empty() && (!self.paused || self.closing)
     }
