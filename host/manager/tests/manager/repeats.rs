@@ -214,6 +214,8 @@ fn a_retry_that_waited_at_a_suspended_forwarder_raises_an_alarm() {
         let queue = "q".parse().unwrap();
         (rig.handle.homes()).note_keyed_forward(&queue, &Default::default());
         assert_eq!(reports_unchecked_keys(&mut rig), is_raised);
+        let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        assert_eq!(reports_unchecked_keys(&mut rig), is_raised);
     }
 }
 

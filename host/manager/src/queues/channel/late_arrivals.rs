@@ -105,18 +105,18 @@ impl LateArrivals {
             tracing::warn!(%queue, sender = %from, ?ids,
                 "accepting messages that arrived too late to check their idempotency keys");
         }
-        self.raise(late, now)
+        self.raise(late.keys(), now)
     }
 
-    fn raise(
+    fn raise<'a>(
         &self,
-        late: &BTreeMap<QueueName, Vec<MessageId>>,
+        queues: impl IntoIterator<Item = &'a QueueName>,
         now: Timestamp,
     ) -> Option<StateWrite> {
-        for queue in late.keys() {
-            self.queues.note(queue, now);
-        }
-        (!late.is_empty()).then(|| write_row(NAMESPACE, KEY, &self.queues.snapshot()))
+        let mut queues = queues.into_iter().peekable();
+        queues.peek()?;
+        queues.for_each(|queue| self.queues.note(queue, now));
+        Some(write_row(NAMESPACE, KEY, &self.queues.snapshot()))
     }
 
     /// Returns the alarm's text for each tracked queue, or `None` if its alarm has timed out.
@@ -154,7 +154,11 @@ impl ManagerState {
             tracing::warn!(%queue,
                 "forwarding a put whose idempotency key may have expired while the host was \
                  suspended");
-            late.queues.note(queue, now);
+            // If the commit fails, the alarm still lasts until the host stops.
+            drop(self.store.commit(Unit {
+                writes: Vec::from_iter(late.raise([queue], now)),
+                ..Unit::default()
+            }));
         }
     }
 
@@ -176,7 +180,8 @@ impl ManagerState {
                 "accepting messages whose idempotency keys may have expired while the host was \
                  suspended");
         }
-        unit.writes.extend(self.channels.late.raise(&late, now));
+        unit.writes
+            .extend(self.channels.late.raise(late.keys(), now));
     }
 }
 
