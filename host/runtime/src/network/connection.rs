@@ -60,6 +60,8 @@ impl Connection {
 fn http_client() -> Builder {
     let mut builder = Builder::new();
     builder
+        // hyper's default of 100 is too few for a response that sets many cookies.
+        .max_headers(1_000)
         .allow_obsolete_multiline_headers_in_responses(true)
         .allow_spaces_after_header_name_in_responses(true);
     builder
