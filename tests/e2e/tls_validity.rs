@@ -64,6 +64,11 @@ fn old_protocols_are_not_spoken_and_an_expired_certificate_is_believed_by_nobody
     assert!(!out.contains("no host is running"), "{out}");
 
     until("the alarm", || host.log().contains("certificate-invalid"));
+    let other_key = rcgen::KeyPair::generate().expect("a key");
+    std::fs::write(&key_file, other_key.serialize_pem()).expect("written");
+    until("the alarm about the wrong key", || {
+        host.log().contains("certificate-reload-failed")
+    });
     crate::auth::certificate(home.path(), "host");
     let ask = ["check", "alarms", "--ca-file", &authority];
     until("the alarm to clear", || {

@@ -9,6 +9,7 @@ pub mod audit;
 mod authentication;
 pub mod files;
 pub mod identity;
+pub mod overload;
 mod owner;
 pub mod quota;
 pub mod throttle;

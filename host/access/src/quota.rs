@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::identity::{Identity, LOCAL};
+use crate::overload::Overload;
 use crate::throttle::Throttle;
 
 static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -79,6 +80,7 @@ pub struct Pool {
     held: Mutex<PoolUsage>,
     freed: Notify,
     warnings: Throttle,
+    overload: Overload,
 }
 
 #[derive(Debug, Default)]
@@ -103,8 +105,13 @@ enum Full {
 
 impl Pool {
     /// Creates a pool of `total` units. When the pool is full, the error message calls the units
-    /// `unit` and suggests raising `setting`.
-    pub fn new(total: usize, unit: &'static str, setting: Option<&'static str>) -> Arc<Self> {
+    /// `unit` and suggests raising `setting`. Refusals are recorded in `overload`.
+    pub fn new(
+        total: usize,
+        unit: &'static str,
+        setting: Option<&'static str>,
+        overload: &Overload,
+    ) -> Arc<Self> {
         Arc::new(Self {
             total,
             unit,
@@ -112,6 +119,7 @@ impl Pool {
             held: Mutex::default(),
             freed: Notify::new(),
             warnings: Throttle::default(),
+            overload: overload.clone(),
         })
     }
 
@@ -154,6 +162,9 @@ impl Pool {
         if self.warnings.is_due() {
             tracing::warn!("requests are refused: {fact}; send fewer concurrent requests{hint}");
         }
+        let setting = self.setting.map(|name| format!(" (see {name})"));
+        let reason = format!("{fact}{}", setting.unwrap_or_default());
+        self.overload.note(unit, &reason);
         ApiError::new(Code::TooManyRequests, format!("{fact}; try again{hint}"))
     }
 }
@@ -293,7 +304,7 @@ mod tests {
 
     #[test]
     fn each_greedy_token_leaves_room_for_the_next() {
-        let pool = Pool::new(64, "places", None);
+        let pool = Pool::new(64, "places", None, &Overload::default());
         let all_of = |token| -> Vec<Share> {
             std::iter::from_fn(|| pool.take_one(Holder(token)).ok()).collect()
         };
@@ -306,7 +317,7 @@ mod tests {
 
     #[test]
     fn bodies_that_arrive_side_by_side_all_finish() {
-        let pool = Pool::new(25, "bytes", None);
+        let pool = Pool::new(25, "bytes", None, &Overload::default());
         let mut bodies: Vec<_> = (0..40).map(|n| pool.share(Holder(Some(n % 3)))).collect();
         while !bodies.is_empty() {
             let grown = bodies

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Buf as _;
+use oncue_access::overload::Overload;
 use oncue_access::quota::Pool;
 use oncue_access::throttle::Throttle;
 use oncue_net::Tls;
@@ -61,6 +62,8 @@ pub struct Options {
     pub drain_time: Duration,
     /// The TLS certificate, or `None` for plain AMQP.
     pub tls: Option<Tls>,
+    /// The record of clients that were refused at a limit.
+    pub overload: Overload,
 }
 
 /// Where a new connection is served.
@@ -109,11 +112,12 @@ impl Server {
     pub fn new(options: Options) -> Self {
         let (connections, setting) = (options.max_connections, Some("amqp-max-connections"));
         let channels = MIN_CHANNELS.max(connections.saturating_mul(CHANNELS_PER_CONNECTION));
+        let pool = |total, unit, setting| Pool::new(total, unit, setting, &options.overload);
         Self(Arc::new(Inner {
             pools: Pools {
-                connections: Pool::new(connections, "AMQP connections", setting),
-                channels: Pool::new(channels, "AMQP channels", setting),
-                memory: Pool::new(options.memory, "bytes for AMQP", Some("body-limit")),
+                connections: pool(connections, "AMQP connections", setting),
+                channels: pool(channels, "AMQP channels", setting),
+                memory: pool(options.memory, "bytes for AMQP", Some("body-limit")),
             },
             options,
             is_stopping: watch::Sender::new(false),
@@ -207,7 +211,8 @@ impl Server {
                  raise connections-per-address",
             ),
         };
-        Listener::new(listener, limits, protocol, options.tls.clone())
+        let (tls, overload) = (options.tls.clone(), options.overload.clone());
+        Listener::new(listener, limits, protocol, tls, overload)
     }
 
     async fn accept(&self, stream: Connection, address: SocketAddr, router: &Router) {
@@ -312,7 +317,7 @@ async fn read_header(socket: &mut Socket) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Options, Server, timeout};
+    use super::{Duration, Options, Overload, Server, timeout};
 
     #[tokio::test]
     async fn the_wait_for_no_ack_consumers_ends_at_the_shutdown_deadline() {
@@ -325,6 +330,7 @@ mod tests {
             stop_time: Duration::ZERO,
             drain_time: Duration::from_secs(3_600),
             tls: None,
+            overload: Overload::default(),
         });
         let _connection = server.0.is_stopping.subscribe();
         let _drain = server.drain(([127, 0, 0, 1], 1).into());

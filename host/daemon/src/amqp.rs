@@ -63,6 +63,7 @@ impl Bound {
             stop_time: stop_time(config),
             drain_time: config.duration("shutdown-deadline") / 2,
             tls: security.tls.clone(),
+            overload: security.access.overload().clone(),
         };
         Ok(Some(Self {
             address: address_of(&listener)?,

@@ -1,12 +1,13 @@
 //! The listener's TLS certificate and key, which are reloaded when their files change.
 //!
 //! Existing connections keep their certificate. If the new files are invalid, the previous
-//! certificate stays in use and a warning is logged.
+//! certificate stays in use and an alarm is raised.
 
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use oncue_access::files::Stamp;
@@ -16,6 +17,9 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::{TlsAcceptor, rustls};
+
+/// How long the files may be unusable without an alarm. A renewal replaces them one at a time.
+const RENEWAL_TIME: Duration = Duration::from_secs(10);
 
 /// The maximum size of a certificate or key file, in bytes.
 const MAX_FILE: u64 = 1 << 20;
@@ -92,6 +96,8 @@ struct LastRead {
     needs_retry: bool,
     /// The certificate chain in use. A failed reload leaves it unchanged.
     chain: Chain,
+    /// The time since which reloads have failed, and the latest error.
+    failure: Option<(Instant, String)>,
 }
 
 impl std::fmt::Debug for Tls {
@@ -118,6 +124,7 @@ impl Tls {
             last_read: Mutex::new(LastRead {
                 stamps,
                 needs_retry: false,
+                failure: None,
                 chain,
             }),
         })))
@@ -145,6 +152,8 @@ impl Tls {
         let result = read(&shared.certificate, &shared.key);
         last.stamps = stamps;
         last.needs_retry = matches!(result, Err(TlsError::Io { .. }));
+        let since = last.failure.as_ref().map_or_else(Instant::now, |it| it.0);
+        last.failure = (result.as_ref().err()).map(|error| (since, error.to_string()));
         match result {
             Ok((config, chain)) => {
                 warn_about_validity(&shared.certificate, &chain);
@@ -175,6 +184,16 @@ impl Tls {
         let locked = self.0.last_read.lock();
         let last = locked.unwrap_or_else(PoisonError::into_inner);
         check_validity(&self.0.certificate, &last.chain)
+    }
+
+    /// Returns the reason for an alarm if the files cannot be loaded, which would also keep the
+    /// host from starting.
+    #[must_use]
+    pub fn reload_failure(&self) -> Option<String> {
+        let locked = self.0.last_read.lock();
+        let last = locked.unwrap_or_else(PoisonError::into_inner);
+        let (since, error) = last.failure.as_ref()?;
+        (since.elapsed() >= RENEWAL_TIME).then(|| error.clone())
     }
 
     /// Returns an acceptor with the current certificate that offers one ALPN protocol.

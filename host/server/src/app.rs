@@ -65,6 +65,7 @@ impl App {
                 options.max_connections,
                 "connections",
                 Some("max-connections"),
+                options.security.access.overload(),
             ),
             large_batches: LargeBatches::new(&options),
             exchanges: ExchangeBodies::new(&options),

@@ -161,7 +161,8 @@ where
         )
         .await,
     };
-    let listener = Listener::new(listener, limits, protocol, options.security.tls.clone())?;
+    let (tls, access) = (options.security.tls.clone(), &options.security.access);
+    let listener = Listener::new(listener, limits, protocol, tls, access.overload().clone())?;
     let connections = listener.connections();
     let listener = HttpListener(listener);
     let stop_time = options.stop_time;

@@ -40,15 +40,15 @@ pub struct Reload(Arc<Notify>);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer(pub(crate) SocketAddr);
 
-/// An alarm about one of the host's files, which is sent to the queue manager when it changes.
-struct FileAlarm {
+/// An alarm about the host's files or clients, which is sent to the queue manager when it changes.
+struct HostAlarm {
     alarm: Alarm,
     /// The last fault that the queue manager received. The first result is always sent, because the
     /// alarm may be left from an earlier run.
     reported: Option<Option<String>>,
 }
 
-impl FileAlarm {
+impl HostAlarm {
     const fn new(alarm: Alarm) -> Self {
         Self {
             alarm,
@@ -99,7 +99,7 @@ impl Security {
         let Some(audit) = &self.audit else {
             return;
         };
-        let mut failing = FileAlarm::new(Alarm::AuditFailing);
+        let mut failing = HostAlarm::new(Alarm::AuditFailing);
         let mut ticks = tokio::time::interval(AUDIT_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -115,10 +115,12 @@ impl Security {
     }
 
     async fn watch_credentials(&self, service: Option<&Service>) {
-        let mut tokens = FileAlarm::new(Alarm::TokensUnusable);
-        let mut token_expiry = FileAlarm::new(Alarm::TokenExpiring);
-        let mut expiring = FileAlarm::new(Alarm::CertificateExpiring);
-        let mut invalid = FileAlarm::new(Alarm::CertificateInvalid);
+        let mut tokens = HostAlarm::new(Alarm::TokensUnusable);
+        let mut token_expiry = HostAlarm::new(Alarm::TokenExpiring);
+        let mut expiring = HostAlarm::new(Alarm::CertificateExpiring);
+        let mut invalid = HostAlarm::new(Alarm::CertificateInvalid);
+        let mut reload = HostAlarm::new(Alarm::CertificateReloadFailed);
+        let mut refused = HostAlarm::new(Alarm::ClientsRefused);
         let mut ticks = tokio::time::interval(RELOAD_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -140,6 +142,10 @@ impl Security {
                 let own = problem.clone().filter(|it| it.0 == certificate.alarm);
                 certificate.report(service, own.map(|it| it.1)).await;
             }
+            let failure = self.tls.as_ref().and_then(Tls::reload_failure);
+            reload.report(service, failure).await;
+            let refusals = self.access.overload().alarm();
+            refused.report(service, refusals).await;
         }
     }
 

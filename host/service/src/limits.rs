@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_access::overload::Overload;
 use oncue_access::quota::{Holder, Pool, Share};
 use oncue_manager::contract::worker::MAX_WORKERS;
 use tokio::sync::Mutex;
@@ -66,19 +67,20 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub(crate) fn new(bounds: Bounds) -> Self {
+    pub(crate) fn new(bounds: Bounds, overload: &Overload) -> Self {
+        let pool = |total, unit, setting| Pool::new(total, unit, setting, overload);
         let (connections, body_limit) = (Some("max-connections"), Some("body-limit"));
         let waiting = "permits for waiting requests (long polls and event streams)";
         // Use at least two threads, so that one token cannot occupy all of them.
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         Self {
-            reads: Pool::new(bounds.reads, "permits for reads", None),
-            changes: Pool::new(bounds.changes, "permits for changes", connections),
-            waiting: Pool::new(bounds.waiting, waiting, connections),
-            workers: Pool::new(MAX_WORKERS * WORKER_REQUESTS, "permits for workers", None),
-            bodies: Pool::new(bounds.body_memory, "bytes for bodies", body_limit),
-            answers: Pool::new(bounds.body_memory, "bytes for responses", body_limit),
-            threads: Pool::new(cores.clamp(2, 4), "threads for large bodies", None),
+            reads: pool(bounds.reads, "permits for reads", None),
+            changes: pool(bounds.changes, "permits for changes", connections),
+            waiting: pool(bounds.waiting, waiting, connections),
+            workers: pool(MAX_WORKERS * WORKER_REQUESTS, "permits for workers", None),
+            bodies: pool(bounds.body_memory, "bytes for bodies", body_limit),
+            answers: pool(bounds.body_memory, "bytes for responses", body_limit),
+            threads: pool(cores.clamp(2, 4), "threads for large bodies", None),
             bounds,
             defining: Mutex::new(()),
         }

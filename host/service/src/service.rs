@@ -114,7 +114,7 @@ impl Service {
         Self(Arc::new(Shared {
             connections: Registry::new(backend.0.now()),
             handle: backend.0,
-            limits: Limits::new(config.bounds),
+            limits: Limits::new(config.bounds, config.access.overload()),
             config,
             failed_changes: IdentityThrottle::new(FAILED_CHANGES_BURST),
             joins: Arc::new(IdentityThrottle::new(JOINS_BURST)),

@@ -10,7 +10,7 @@ use oncue_amqp::codec::{self, Method};
 use super::raw::{Hello, PERSISTENT, Raw, content_frames, frame, publish_frame};
 use super::start;
 use crate::host::Dirs;
-use crate::wait::until;
+use crate::wait::{holds_within, until};
 
 #[test]
 fn the_amqp_listener_is_off_by_default_and_needs_tokens_for_other_machines() {
@@ -29,13 +29,21 @@ fn the_amqp_listener_is_off_by_default_and_needs_tokens_for_other_machines() {
 #[test]
 fn a_connection_over_the_limit_is_refused_with_the_reason() {
     let home = Dirs::new();
-    let (_host, address) = start(&home, &["--volatile", "--amqp-max-connections", "2"]);
+    let (host, address) = start(&home, &["--volatile", "--amqp-max-connections", "2"]);
     let open = [(); 2].map(|()| Hello::guest().send_to(&address).unwrap());
     let (code, text) = Hello::guest().refusal(&address);
     assert!(
         code == 530 && text.contains("amqp-max-connections"),
         "{text}"
     );
+    until("the alarm", || {
+        Hello::guest().refusal(&address);
+        holds_within(Duration::from_secs(1), || {
+            host.log().contains("clients-refused")
+        })
+    });
+    let alarms = host.get("/v1/alarms").expect(200).json().to_string();
+    assert!(alarms.contains("amqp-max-connections"), "{alarms}");
     drop(open);
     until("a free connection", || {
         Hello::guest().send_to(&address).is_ok()

@@ -31,6 +31,7 @@ use self::waiting_caller::Proof;
 pub use self::waiting_caller::WaitingCaller;
 use crate::files::Stamp;
 use crate::identity::{self, Identity};
+use crate::overload::Overload;
 use crate::tokens::{self, Tokens, TokensError, hash_of};
 
 /// Whether requests need a token.
@@ -81,6 +82,7 @@ struct AuthInner {
     sessions: Sessions,
     expiry: expiry::ExpiryWatch,
     revocations: revocation_watch::RevocationWatch,
+    overload: Overload,
     failures: limits::Failures,
     /// The rate limiter for audit entries about denied requests.
     refusals: limits::Refusals,
@@ -174,6 +176,7 @@ impl Access {
             local_limit: rate.map(limits::of_identity),
             sessions: Sessions::default(),
             expiry: expiry::ExpiryWatch::default(),
+            overload: Overload::default(),
             revocations: revocation_watch::RevocationWatch::default(),
             failures: limits::Failures::default(),
             refusals: limits::Refusals::default(),
@@ -232,9 +235,15 @@ impl Access {
     /// Reads the ids of the tokens that were revoked on this host. Returns none if the list is
     /// unreadable, which [`Self::reload`] reports.
     #[must_use]
-    pub fn revoked(&self) -> BTreeSet<String> {
-        let ids = self.0.path.as_deref().map(tokens::revocations::read);
-        ids.and_then(Result::ok).unwrap_or_default()
+    pub fn overload(&self) -> &Overload {
+        &self.0.overload
+    }
+
+    /// Reads the ids of the tokens that were revoked on this host, and whether some may be missing.
+    #[must_use]
+    pub fn revoked(&self) -> (BTreeSet<String>, bool) {
+        let list = self.0.path.as_deref().map(tokens::revocations::salvage);
+        list.unwrap_or_default()
     }
 
     /// Returns the path of the tokens file and the tokens in effect, or `None` if tokens are not

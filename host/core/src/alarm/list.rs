@@ -344,6 +344,15 @@ alarms! {
     TokenExpiring = "token-expiring",
         "check the expiry dates with \"oncue token list\". Create a new token for each affected \
          client, and then revoke the old one";
+    /// The files of the listener's TLS certificate and key have changed and cannot be loaded.
+    CertificateReloadFailed = "certificate-reload-failed",
+        "fix the certificate or its key. Until then, the host keeps using the previous \
+         certificate, and it would fail to start";
+    /// Clients keep being refused because a limit on connections, requests or memory is reached.
+    ClientsRefused = "clients-refused",
+        "look for an application that leaks connections or requests, for example with \"oncue \
+         connection list\", or raise the limit. This alarm clears two minutes after the last \
+         refusal";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -389,6 +398,8 @@ impl Alarm {
             | Self::TokensUnusable
             | Self::CertificateExpiring
             | Self::CertificateInvalid
+            | Self::CertificateReloadFailed
+            | Self::ClientsRefused
             | Self::TokenExpiring
             | Self::AuditFailing
             | Self::QueueDeadLetters

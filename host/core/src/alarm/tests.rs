@@ -141,6 +141,8 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "certificate-expiring",
             "certificate-invalid",
             "token-expiring",
+            "certificate-reload-failed",
+            "clients-refused",
         ]
     );
     for alarm in Alarm::ALL {

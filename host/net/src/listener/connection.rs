@@ -285,7 +285,9 @@ mod tests {
             refusal_per_address: Bytes::new(),
         };
         let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        let mut listener = Listener::new(socket, limits, protocol, None).expect("a listener");
+        let overload = oncue_access::overload::Overload::default();
+        let mut listener =
+            Listener::new(socket, limits, protocol, None, overload).expect("a listener");
         let address = listener.local_addr().expect("an address");
         let mut client = std::net::TcpStream::connect(address).expect("a connection");
         let (mut connection, _) = listener.accept().await;

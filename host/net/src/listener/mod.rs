@@ -16,6 +16,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_access::overload::Overload;
 use oncue_access::throttle::Throttle;
 use tokio::net::{TcpListener, TcpSocket};
 
@@ -44,6 +45,7 @@ pub struct Listener {
     protocol: Protocol,
     tls: Option<Tls>,
     warnings: Throttle,
+    overload: Overload,
 }
 
 impl Listener {
@@ -56,6 +58,7 @@ impl Listener {
         limits: Limits,
         protocol: Protocol,
         tls: Option<Tls>,
+        overload: Overload,
     ) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         Ok(Self {
@@ -66,6 +69,7 @@ impl Listener {
             protocol,
             tls,
             warnings: Throttle::default(),
+            overload,
         })
     }
 
@@ -82,7 +86,9 @@ impl Listener {
             let (socket, address) = match self.inner.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!("a connection could not be accepted: {error}");
+                    let reason = format!("a connection could not be accepted: {error}");
+                    tracing::warn!("{reason}");
+                    self.overload.note("accept", &reason);
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -109,6 +115,8 @@ impl Listener {
                     address = address.ip()
                 );
             }
+            let reason = format!("{} has reached connections-per-address", address.ip());
+            self.overload.note("connections per address", &reason);
             let refusal = self.protocol.refusal_per_address.clone();
             self.connections.closing.refuse(stream, refusal, false);
         }

@@ -32,6 +32,7 @@ impl LargeBatches {
             options.body_memory,
             "bytes for large batches",
             Some("body-limit"),
+            options.security.access.overload(),
         ))
     }
 
@@ -92,6 +93,7 @@ impl ExchangeBodies {
                 MAX_EXCHANGE_BYTES * BODIES_AT_ONCE,
                 "bytes for workers",
                 None,
+                options.security.access.overload(),
             ),
         }
     }

@@ -120,7 +120,8 @@ impl Front {
         options: ServerOptions,
     ) -> io::Result<Arc<Self>> {
         let secret = Secret::new(&secret);
-        let bytes = |total| Pool::new(total, "bytes for bodies", Some("body-limit"));
+        let overload = options.security.access.overload();
+        let bytes = |total| Pool::new(total, "bytes for bodies", Some("body-limit"), overload);
         Ok(Arc::new(Self {
             member,
             links: Links::new(secret.clone(), roots, options.max_connections)?,
@@ -134,6 +135,7 @@ impl Front {
                 options.max_connections,
                 "connections",
                 Some("max-connections"),
+                overload,
             ),
             bodies: bytes(options.body_memory),
             large_batches: LargeBatches::new(&options),
