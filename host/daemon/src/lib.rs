@@ -46,4 +46,4 @@ pub mod store_ids;
 mod store_settings;
 pub mod worker;
 
-pub use shared::{record_restore, saved_file_versions};
+pub use shared::{mark_restore_begun, record_restore, saved_file_versions};

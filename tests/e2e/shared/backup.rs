@@ -1,6 +1,9 @@
 //! Moving data from a single host into a shared store and back, using backups.
 
 use std::fs;
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
 
 use super::database::Database;
 use super::hosts::{join, owner};
@@ -20,6 +23,17 @@ fn counts_to(host: &Host, total: u64) {
     host.wait_for_depth("totals", total);
     let wanted = format!(r#"{{"kind":"tea","total":{total}}}"#);
     assert_eq!(host.bodies("totals").last(), Some(&wanted));
+}
+
+/// Kills a restore that has read `part` of a backup and waits for the rest.
+fn kill_a_restore(data: &Path, url: &str, part: &[u8]) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_oncue"));
+    command.args(["restore", "-", "--store", url, "--data-dir"]);
+    let mut restore = command.arg(data).stdin(Stdio::piped()).spawn().unwrap();
+    restore.stdin.as_mut().unwrap().write_all(part).unwrap();
+    until("the restore to begin", || data.join("uploading").exists());
+    restore.kill().unwrap();
+    restore.wait().unwrap();
 }
 
 fn put_once(host: &Host, key: &str) -> String {
@@ -45,6 +59,9 @@ fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
     let restore = |file| format!("restore {file} --data-dir data --store {url}");
     expect(&home, "restore in --store nonsense", 2, "postgres://");
     expect(&home, &restore("cut"), 1, "nothing was restored");
+    kill_a_restore(&home.data(), &url, &whole[..whole.len() - 1]);
+    let refusal = other.try_start(&["--store", &url], &[]).err().unwrap();
+    assert!(refusal.contains("restore-unfinished"), "{refusal}");
     expect(&home, &restore("in"), 0, "2 messages");
     expect(&home, &restore("in"), 4, "never overwrites");
     assert!(!home.data().join("uploading").exists());

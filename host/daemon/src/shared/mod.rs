@@ -31,7 +31,7 @@ use oncue_terminal::exit::Failure;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{block_in_place, spawn_blocking};
 
-pub use self::files::restore::record_restore;
+pub use self::files::restore::{mark_restore_begun, record_restore};
 use self::files::versions::VersionTracker;
 pub use self::files::versions::saved_file_versions;
 pub(crate) use self::files::versions::{VERSIONS_FILE, note_local_store};

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use oncue_access::tokens::Tokens;
 use oncue_access::tokens::shared::{TokenSet, is_lost, was_shared};
+use oncue_core::code::Code;
 use oncue_postgres::{Files, Postgres};
 use oncue_store::backup::{FileVersions, Summary};
 use oncue_store::cluster::{Database as _, origin_of_copy};
@@ -28,6 +29,39 @@ const FACT: &str = "restored-backup";
 
 /// The name of the record with the id of the store that was backed up.
 const SOURCE: &str = "restored-store";
+
+/// The name of the record that is not empty once a restore has begun. It matters only while the
+/// database has no store.
+const BEGUN: &str = "restore-begun";
+
+/// Records whether a restore into `database` has begun, so that no host creates an empty store in
+/// its place.
+///
+/// # Errors
+/// Fails if the database cannot be written.
+pub fn mark_restore_begun(database: &Postgres, has_begun: bool) -> io::Result<()> {
+    Files::new(database).record_fact(BEGUN, if has_begun { "yes" } else { "" }, true)
+}
+
+/// Fails if a restore into `database` has begun and has not stored its data.
+async fn refuse_unfinished(database: &Postgres) -> Result<(), Failure> {
+    let is_unfinished = with_retries(database, |it| {
+        let has_begun = Files::new(&it)
+            .fact(BEGUN)?
+            .is_some_and(|text| !text.is_empty());
+        let state = it.connect().look()?;
+        Ok(has_begun && state.lease.epoch == 0 && state.base.is_none())
+    });
+    if !is_unfinished.await? {
+        return Ok(());
+    }
+    let message = format!(
+        "a restore into {database} has not finished. If the restore is still running, wait for it. \
+         If the restore was interrupted, run `oncue restore` again. To begin with empty queues \
+         instead, drop the store's schema, or use another with ?schema=NAME"
+    );
+    Err(Failure::coded(Code::RestoreUnfinished, message))
+}
 
 /// Prepares an unused database for the restore of `backup`, by writing the backup's metadata and
 /// access token settings to it.
@@ -97,6 +131,7 @@ pub(in crate::shared) async fn admit(
     data: &Path,
     accepts_stale_files: bool,
 ) -> Result<Admission, Failure> {
+    refuse_unfinished(database).await?;
     // Backups contain no tokens or plugins, so the first host to join supplies them for all hosts.
     let (origin, fact) = with_retries(database, |it| {
         let origin = it.connect().look()?.origin;
