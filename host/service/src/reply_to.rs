@@ -1,7 +1,7 @@
 //! Decides who may use a reply queue whose name the host generated.
 //!
-//! Knowing such a random name normally shows that the caller has received the request, so handlers
-//! and AMQP clients need no grant to reply. That does not apply to a caller that can look it up.
+//! Knowing such a random name normally shows that the caller has received the request, so a reply
+//! may need no grant. That does not apply to a caller that can look the name up.
 
 use oncue_access::identity::Right;
 use oncue_core::amqp::private_reply_queues;
