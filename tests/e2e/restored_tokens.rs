@@ -60,6 +60,14 @@ fn a_token_revoked_before_the_backup_stays_revoked_with_an_old_tokens_file() {
         let status = |token: &str| ask(&host, token, "GET", "/v1/queues").status;
         assert_eq!((status(&admin), status(&stolen)), (200, 401), "{file}");
     }
+
+    fs::write(home.data().join("tokens-revoked"), [0; 17]).unwrap();
+    for line in [
+        "backup damaged --data-dir data",
+        "restore damaged --data-dir new",
+    ] {
+        expect(&home, line, 0, "may lack revocations");
+    }
 }
 
 #[test]

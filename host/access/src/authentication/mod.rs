@@ -232,8 +232,7 @@ impl Access {
         self.0.expiry.alarm(&self.0.held.load().tokens, now())
     }
 
-    /// Reads the ids of the tokens that were revoked on this host. Returns none if the list is
-    /// unreadable, which [`Self::reload`] reports.
+    /// Returns the record of clients that were refused at the host's limits.
     #[must_use]
     pub fn overload(&self) -> &Overload {
         &self.0.overload

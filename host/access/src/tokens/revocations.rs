@@ -73,6 +73,16 @@ pub fn read(tokens_path: &Path) -> Result<BTreeSet<String>, TokensError> {
     List::read(tokens_path).map(|list| BTreeSet::from_iter(list.ids))
 }
 
+/// Returns the revoked ids that can be read, and whether others may be missing because the list is
+/// damaged or unreadable.
+#[must_use]
+pub fn salvage(tokens_path: &Path) -> (BTreeSet<String>, bool) {
+    match List::read(tokens_path) {
+        Ok(list) => (BTreeSet::from_iter(list.ids), list.is_damaged),
+        Err(_) => (BTreeSet::new(), true),
+    }
+}
+
 /// Adds `ids` to the revoked tokens for the tokens file at `tokens_path`. The caller must hold the
 /// data directory's lock.
 ///

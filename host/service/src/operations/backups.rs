@@ -22,10 +22,12 @@ impl Backups<'_> {
     pub async fn begin(self) -> Result<Summary> {
         let access = self.config().access.clone();
         let work = self.blocking(move |handle| {
+            let (revoked, incomplete) = access.revoked();
             handle.backups().begin_with(Some(TokenSummary {
                 required: access.is_enforced(),
                 names: access.names(),
-                revoked: access.revoked(),
+                revoked,
+                incomplete,
             }))
         });
         self.perform(BeginBackup, OnHost, work).await

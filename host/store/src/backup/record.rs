@@ -91,6 +91,9 @@ pub struct TokenSummary {
     /// The tokens that were revoked on the host, each identified by a suffix of its hash.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub revoked: BTreeSet<String>,
+    /// Whether `revoked` may lack tokens, because the host's list was damaged or unreadable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
 }
 
 /// The totals of the data in a backup.

@@ -69,6 +69,7 @@ impl BackupInfo {
                  backup has every message up to its timestamp",
             );
         }
+        tokens::warn_of_damaged_list(&context.screen, &self.summary);
         // The tokens and the versions of the shared files are of use only to a restore.
         let summary = Summary {
             shared_files: None,

@@ -53,7 +53,9 @@ fn to_stdout(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
     let whole = Transfer::new(&mut source, 0, io::stdout(), Path::new("stdout"))
         .run(io::empty(), &context.screen);
     source.end();
-    let summary = whole?.sentence();
+    let whole = whole?;
+    super::tokens::warn_of_damaged_list(&context.screen, &whole.summary);
+    let summary = whole.sentence();
     durable_output::sync(context)?;
     context.screen.say(&format!("backed up: {summary}"));
     context.screen.say(EXCLUDED_NOTE);

@@ -3,8 +3,6 @@
 //! A backup cannot know of later revocations, so the operator must check the tokens. The warnings
 //! are printed even with --quiet.
 
-use std::collections::BTreeSet;
-use std::io::{self, Write as _};
 use std::path::Path;
 
 use oncue_access::tokens::shared::is_lost;
@@ -23,17 +21,25 @@ pub(super) fn of_directory(data: &Path) -> TokenSummary {
     let file = Tokens::read(&path);
     let all = file.iter().flatten().flat_map(Tokens::all);
     let names = all.map(|token| format!("{} ({})", token.identity.name, token.identity.role));
+    // Unusable token files must not prevent a backup of the messages.
+    let (revoked, incomplete) = revocations::salvage(&path);
     TokenSummary {
         required: !matches!(file, Ok(None)) || is_lost(&path),
         names: names.collect(),
-        // Unusable token files must not prevent a backup of the messages.
-        revoked: revocations::read(&path).unwrap_or_else(|error| {
-            let _ = writeln!(
-                io::stderr(),
-                "warning: the backup lists no revoked tokens: {error}"
-            );
-            BTreeSet::new()
-        }),
+        revoked,
+        incomplete,
+    }
+}
+
+/// Warns if the list of revoked tokens in `backup` may be incomplete.
+pub(super) fn warn_of_damaged_list(screen: &Screen, backup: &Summary) {
+    if backup.tokens.as_ref().is_some_and(|it| it.incomplete) {
+        screen.warn_incomplete(
+            "the backup may lack revocations, because the host's file \"tokens-revoked\" was \
+             damaged or unreadable. After a restore, an old tokens.toml could make a revoked token \
+             valid again. Fix that file and take a new backup, or check \"oncue token list\" after \
+             the restore",
+        );
     }
 }
 
