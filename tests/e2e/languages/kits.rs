@@ -250,27 +250,6 @@ fn the_python_kit_does_a_handlers_usual_work() {
 
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
-fn a_python_deferral_does_not_hide_a_failure() {
-    require(&["python3", "componentize-py"]);
-    let place = tempfile::tempdir().expect("a temporary directory");
-    let folder = new_project(place.path(), "kit", "python");
-    let source = include_str!("../../fixtures/kits/python_deferrals/app.py");
-    fs::write(folder.join("app.py"), source).expect("written");
-    let kit = Kit {
-        project: build_from(&folder, "python-deferrals"),
-        web: Web::start(),
-    };
-    kit.fails("gather", "overdrawn", "rejected: overdrawn");
-    for case in ["task", "callback", "thread"] {
-        kit.fails(case, "overdrawn", "ValueError: overdrawn");
-    }
-    for case in ["deferring-task", "unfinished"] {
-        kit.fails(case, "", "deferred");
-    }
-}
-
-#[test]
-#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_go_kit_does_a_handlers_usual_work() {
     require(&["go"]);
     let kit = Kit::check("go", "main.go");

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::project::{build_from, new_project, require};
+use super::project::{Project, build_from, new_project, require};
 
 const HANDLER: &str = include_str!("../../fixtures/kits/discarded_errors.py");
 
@@ -26,18 +26,37 @@ fn a_python_exception_that_is_never_retrieved_fails_the_message() {
         .filter_map(|line| line.strip_prefix("async def ")?.strip_suffix("():"))
         .filter(is_scenario);
     for name in scenarios {
-        let case = tempfile::tempdir().expect("a temporary directory");
-        let input = json!({"messages": [{"text": name}]});
-        let expected = json!({"messages": [{"outcome": "committed"}], "puts": []});
-        fs::write(case.path().join("input.json"), input.to_string()).expect("written");
-        fs::write(case.path().join("expected.json"), expected.to_string()).expect("written");
-        let mut test = project.test(case.path());
-        let output = test.args(["--faults", "none", "-o", "json"]).output();
-        let output = output.expect("the binary runs");
-        let report: Value = serde_json::from_slice(&output.stdout).expect("a report");
+        let (has_passed, report) = run(&project, name);
         let wrong = report["cases"][0]["trials"][0]["wrong"].to_string();
         let must_fail = name.starts_with("lost_");
-        assert_eq!(output.status.success(), !must_fail, "{name}: {report}");
+        assert_eq!(has_passed, !must_fail, "{name}: {report}");
         assert_eq!(wrong.contains("ValueError"), must_fail, "{name}: {report}");
     }
+    // A deferral must not hide a failure either.
+    for (name, words) in [
+        ("deferred_gather", "rejected: credit failed"),
+        ("deferred_task", "ValueError: credit failed"),
+        ("deferred_callback", "ValueError: credit failed"),
+        ("deferred_thread", "ValueError: credit failed"),
+        ("deferred_twice", "1: deferred"),
+        ("deferred_unfinished", "1: deferred"),
+    ] {
+        let (_, report) = run(&project, name);
+        let first = report["cases"][0]["trials"][0]["wrong"][0].to_string();
+        assert!(first.contains(words), "{name}: {report}");
+    }
+}
+
+/// Runs a scenario with `oncue test`, expecting a commit. Returns success and the report.
+fn run(project: &Project, name: &str) -> (bool, Value) {
+    let case = tempfile::tempdir().expect("a temporary directory");
+    let input = json!({"messages": [{"text": name}]});
+    let expected = json!({"messages": [{"outcome": "committed"}], "puts": []});
+    fs::write(case.path().join("input.json"), input.to_string()).expect("written");
+    fs::write(case.path().join("expected.json"), expected.to_string()).expect("written");
+    let mut test = project.test(case.path());
+    let output = test.args(["--faults", "none", "-o", "json"]).output();
+    let output = output.expect("the binary runs");
+    let report = serde_json::from_slice(&output.stdout).expect("a report");
+    (output.status.success(), report)
 }
