@@ -265,6 +265,7 @@ async fn importing_several_routing_keys_needs_put_everywhere() {
     let importer = |put: &str| Grants {
         put: patterns(&[put]),
         operate: patterns(&["work"]),
+        browse: patterns(&["work"]),
         publish: patterns(&["amq.direct"]),
         ..Grants::default()
     };
@@ -281,6 +282,18 @@ async fn importing_several_routing_keys_needs_put_everywhere() {
         }]});
         let path = "/v1/queues/work/import";
         guarded.json(token, "POST", path, body).await.is(status);
+    }
+
+    // So does resending such a message, even unchanged.
+    let path = "/v1/queues/work/messages";
+    let listed = guarded.call(&made[2], "GET", path).await.json();
+    let id = listed["messages"][1]["id"].as_str().expect("an id");
+    for (token, status) in [(&made[0], 403), (&made[2], 201)] {
+        let path = format!("{path}/{id}/resend");
+        guarded
+            .json(token, "POST", &path, json!({}))
+            .await
+            .is(status);
     }
 }
 

@@ -28,6 +28,16 @@ use crate::session::Subject::*;
 
 facet!(Messages, messages, "messages");
 
+/// Returns whether `message` may be a dead letter because its sender lacked a right.
+fn was_refused(message: &Message) -> bool {
+    // A record keeps only the first and the latest failure, so a later one can hide a refusal.
+    let put_by = message.header.put_by.as_deref().unwrap_or_default();
+    message.dead_letter.as_ref().is_some_and(|it| {
+        it.reason == DeadLetterReason::NotPermitted
+            || (it.first.is_some() && put_by.starts_with("channel/"))
+    })
+}
+
 /// Returns whether `edit` changes a message's body, properties, content type, correlation id or
 /// reply-to address.
 fn changes_content(edit: &Edit) -> bool {
@@ -355,13 +365,7 @@ impl Messages<'_> {
         // The copy keeps the exchange's name, so consumers would believe that the edited content
         // was published there.
         let name = original.header.amqp.as_ref().map_or("", |it| it.exchange());
-        // A record keeps only the first and the latest failure, so a later one can hide a refusal.
-        let put_by = original.header.put_by.as_deref().unwrap_or_default();
-        let was_refused = original.dead_letter.as_ref().is_some_and(|it| {
-            it.reason == DeadLetterReason::NotPermitted
-                || (it.first.is_some() && put_by.starts_with("channel/"))
-        });
-        let is_unverified = was_refused || changes_content(edit);
+        let is_unverified = was_refused(original) || changes_content(edit);
         if name.is_empty() || !is_unverified || self.identity().role.gives(Right::Operate) {
             return Ok(());
         }
@@ -453,12 +457,15 @@ impl Messages<'_> {
         let copy = self
             .blocking(move |it| it.messages().copy_of(&name, &source, edit))
             .await?;
-        if let Some(publication) = &copy.options.amqp
-            && (is_edited
+        if let Some(publication) = &copy.options.amqp {
+            let has_unchecked_keys = is_edited
+                || was_refused(&original)
                 || copy.queue != *resend_target(queue, &original)
-                || self.handle().dead_letters().needs_key_check(&original))
-        {
-            self.check_routing_keys(publication, &copy.queue)?;
+                || self.handle().dead_letters().needs_key_check(&original);
+            match has_unchecked_keys {
+                true => self.check_routing_keys(publication, &copy.queue)?,
+                false => self.check_copy_keys(publication)?,
+            }
         }
         self.check_reply_addresses(&copy.options)?;
         if let Some(key) = &copy.options.idempotency_key {
