@@ -132,6 +132,11 @@ fn a_running_host_applies_a_copied_list_of_revocations_and_reports_its_damage() 
     copy(&other, &home, "tokens-revoked").unwrap();
     until("the revocation", || status() == 401);
     until("the alarm to clear", || alarms()["active"] == 0);
+
+    let list = |home: &Dirs| fs::read(home.data().join("tokens-revoked")).ok();
+    fs::remove_file(home.data().join("tokens-revoked")).unwrap();
+    until("the list to return", || list(&home) == list(&other));
+    assert_eq!(status(), 401);
 }
 
 #[test]

@@ -219,7 +219,7 @@ pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
     })?;
     // The list is written second, because a host reloads only when the tokens file changes.
     let ids = revoked.iter().map(|it| revocations::id_of(&it.hash));
-    let recorded = lock(path).and_then(|_lock| revocations::add(path, ids.collect()));
+    let recorded = revocations::lock_and_add(path, ids.collect());
     if shared::is_pending(path) {
         return Err(TokensError::Refused(name.to_owned(), UNCONFIRMED));
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use super::file::replace;
+use super::file::{lock, replace};
 use super::{Hash, TokensError};
 
 /// The number of hexadecimal digits in a token's id.
@@ -63,6 +63,10 @@ impl List {
         let is_damaged = ids.is_empty() || !lines.eq(&ids);
         Ok(Self { ids, is_damaged })
     }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.ids.len() >= MAX_IDS
+    }
 }
 
 /// Returns the ids of the revoked tokens for the tokens file at `tokens_path`.
@@ -102,6 +106,12 @@ pub fn add(tokens_path: &Path, mut ids: BTreeSet<String>) -> Result<(), TokensEr
     let mark = if list.is_damaged { DAMAGE_MARK } else { "" };
     let text = format!("{mark}{}\n", all.join("\n"));
     replace(&list_path(tokens_path), &text)
+}
+
+/// Like [`add`], but takes the data directory's lock.
+pub(crate) fn lock_and_add(tokens_path: &Path, ids: BTreeSet<String>) -> Result<(), TokensError> {
+    let _lock = lock(tokens_path)?;
+    add(tokens_path, ids)
 }
 
 /// Returns the warning about the revoked token `name`, which the tokens file still lists.
