@@ -1,7 +1,7 @@
 //! Finds out whether this host would serve properly as the owner.
 //!
 //! A host is unfit if most others cannot reach it, if it lacks a secret or a plugin file that
-//! another host has, or if it cannot write its tokens. A host is also unfit if it cannot
+//! another host has, or if it cannot read or write its tokens. A host is also unfit if it cannot
 //! synchronise the plugins that another host has. A secret or file that all hosts lack makes none
 //! of them unfit, because no handover would help.
 
@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use oncue_access::Access;
 use oncue_manager::Handle;
 use oncue_manager::contract::hosts::unreached_note;
 use oncue_manager::contract::plugin::UNSHARED;
@@ -62,6 +63,7 @@ const UNREACHED_LEASES: u32 = 2;
 
 pub(super) struct Fitness {
     member: Arc<Member>,
+    access: Access,
     secrets: Secrets,
     /// The names of the secrets that the current configuration uses, separated by spaces. The
     /// active host computes this list, and standby hosts copy it to check that they could take
@@ -72,9 +74,10 @@ pub(super) struct Fitness {
 }
 
 impl Fitness {
-    pub(super) fn new(config: &Config, member: Arc<Member>) -> Self {
+    pub(super) fn new(config: &Config, member: Arc<Member>, access: Access) -> Self {
         Self {
             member,
+            access,
             secrets: Secrets::new(config.optional("secrets-dir").map(PathBuf::from)),
             needed: String::new(),
             unreached_since: None,
@@ -95,12 +98,14 @@ impl Fitness {
                 return;
             };
             let roster = self.member.roster().unwrap_or_default();
+            // The owner raises `tokens-unusable` instead.
+            let unusable = self.access.fault().filter(|_| handle.is_none());
             match handle {
                 Some(handle) if round == 0 => self.publish_needed(&handle).await,
                 Some(_) => {}
                 None => self.adopt_needed(&roster),
             }
-            let cause = block_in_place(|| self.cause(&roster));
+            let cause = block_in_place(|| self.cause(&roster)).or(unusable);
             if let Some(cause) = cause.as_ref().filter(|_| !self.member.is_unfit()) {
                 tracing::warn!(
                     "in a failover, this host will take over the shared store only as a last \

@@ -59,7 +59,8 @@ impl SharedHost<'_> {
         mut follower: Follower,
         mut starts_paused: bool,
     ) -> Result<(), Failure> {
-        let fitness = Fitness::new(self.config, Arc::clone(&self.member));
+        let access = self.security.access.clone();
+        let fitness = Fitness::new(self.config, Arc::clone(&self.member), access);
         tokio::spawn(fitness.watch(Arc::downgrade(&self.front)));
         let warning = starts_paused.then(|| tokio::spawn(warn_of_pending_pause()));
         while let Some(store) = self.follow(follower).await? {
