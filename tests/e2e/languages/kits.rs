@@ -391,6 +391,9 @@ fn the_c_kit_does_a_handlers_usual_work() {
     kit.puts("locale", "C.UTF-8", "111");
     kit.puts("iconv", "Übel 5€", "Übel 5€|");
     kit.puts("iconv", "Müller Łódź", "Müller |Łódź");
+    kit.puts("iconv-reset", "", "12");
+    kit.fails("unset-key", "", "passed to the kit is NULL");
+    kit.fails("unset-header", &echo, "request header is NULL");
     kit.fails("unset-property", "", "\"tenant\" is NULL");
     kit.puts("zone", "UTC0", "set");
     kit.fails("zone", "CET-1CEST", "always UTC");

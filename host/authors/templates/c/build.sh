@@ -12,7 +12,7 @@ for file in vendor/*.c vendor/*/*.c; do
 done
 mkdir -p out
 "${CC:-clang-19}" --target=wasm32-wasi -mexec-model=reactor -std=c11 -Os -Wall -Wextra \
-    -Werror=return-type \
-    -Wl,--wrap=setlocale,--wrap=newlocale,--wrap=setenv,--wrap=putenv,--wrap=iconv \
+    -Werror=return-type -Wl,--wrap=iconv,--wrap=iconv_open \
+    -Wl,--wrap=setlocale,--wrap=newlocale,--wrap=setenv,--wrap=putenv \
     -Wl,--strip-debug -Wl,--stack-first -Wl,-z,stack-size=1048576 -Ivendor "$@" -o out/core.wasm
 oncue plugin componentize out/core.wasm --wit wit --world project -O {{name}}.wasm

@@ -2,6 +2,7 @@
 // unless that locale is UTF-8. All versions write '*' for a character that the target encoding
 // lacks, whereas programs written for glibc expect an error. build.sh redirects calls with --wrap.
 
+#include <ctype.h>
 #include <errno.h>
 #include <iconv.h>
 #include <locale.h>
@@ -10,7 +11,24 @@
 
 #define FAILED ((size_t)-1)
 
+iconv_t __real_iconv_open(const char *to, const char *from);
 size_t __real_iconv(iconv_t converter, char **in, size_t *in_left, char **out, size_t *out_left);
+
+// Compares as wasi-libc does, ignoring case and punctuation. `prefix` is in lower case.
+static bool has_prefix(const char *name, const char *prefix) {
+    for (; *prefix != '\0' && *name != '\0'; name++) {
+        const unsigned char letter = (unsigned char)*name;
+        if (isalnum(letter) && tolower(letter) != *prefix++) return false;
+    }
+    return *prefix == '\0';
+}
+
+// Refuses the conversions in which wasi-libc silently corrupts characters above U+FFFF.
+iconv_t __wrap_iconv_open(const char *to, const char *from) {
+    if (!has_prefix(to, "ucs2") && !has_prefix(from, "gb18030")) return __real_iconv_open(to, from);
+    errno = EINVAL;
+    return (iconv_t)-1;
+}
 
 // Converts one character at a time, so that an error leaves the pointers at the failing character.
 static size_t convert(iconv_t converter, char **in, size_t *in_left, char **out, size_t *out_left) {
@@ -33,8 +51,21 @@ static size_t convert(iconv_t converter, char **in, size_t *in_left, char **out,
     return 0;
 }
 
+// Forgets the byte order or shift state of the previous text, which wasi-libc would keep. This
+// relies on musl's layout: a descriptor with an even value points to such a structure.
+static void reset(iconv_t converter) {
+    struct stateful {
+        iconv_t base;
+        unsigned state;
+    };
+    if ((size_t)converter % 2 == 0) ((struct stateful *)converter)->state = 0;
+}
+
 size_t __wrap_iconv(iconv_t converter, char **in, size_t *in_left, char **out, size_t *out_left) {
-    if (in == NULL || *in == NULL) return __real_iconv(converter, in, in_left, out, out_left);
+    if (in == NULL || *in == NULL) {
+        reset(converter);
+        return 0;
+    }
     // Older versions of wasi-libc ignore uselocale here, so the global locale must change.
     const bool is_utf8 = MB_CUR_MAX > 1;
     if (!is_utf8) setlocale(LC_CTYPE, "C.UTF-8");

@@ -339,6 +339,11 @@ static const char *exchange(const hop_t *hop, http_response_t *response, char **
 }
 
 const char *http_send(const http_request_t *request, http_response_t *response) {
+    *response = (http_response_t){0};
+    if (request->url == NULL) return "the URL of the request is NULL";
+    for (const char *const *pair = request->headers; pair != NULL && *pair != NULL; pair += 2) {
+        if (pair[1] == NULL) return "the value of a request header is NULL";
+    }
     hop_t hop = {.request = *request};
     char *url = NULL;
     const char *fault = "the request was redirected more than 10 times";

@@ -42,12 +42,17 @@ static const char *take(string_t from) {
     return text;
 }
 
+// Aborts on NULL, because WebAssembly would read it as an empty string instead of trapping.
 static string_t lend(const char *text) {
-    return (string_t){(uint8_t *)text, text == NULL ? 0 : strlen(text)};
+    if (text == NULL) {
+        fprintf(stderr, "a name, key or routing key that was passed to the kit is NULL\n");
+        abort();
+    }
+    return (string_t){(uint8_t *)text, strlen(text)};
 }
 
 static maybe_string_t lend_if_some(const char *text) {
-    return (maybe_string_t){text != NULL, lend(text)};
+    return (maybe_string_t){text != NULL, lend(text == NULL ? "" : text)};
 }
 
 static const char *format_list(const char *format, va_list values) {
@@ -221,7 +226,7 @@ const char *oncue_property(const oncue_message_t *message, const char *name) {
     for (size_t left = message->metadata.properties.len; left > 0; left--) {
         const message_handler_tuple2_string_string_t *pair =
             &message->metadata.properties.ptr[left - 1];
-        if (pair->f0.len == strlen(name) && memcmp(pair->f0.ptr, name, pair->f0.len) == 0) {
+        if (pair->f0.len == lend(name).len && memcmp(pair->f0.ptr, name, pair->f0.len) == 0) {
             return copy(pair->f1);
         }
     }
@@ -396,7 +401,7 @@ oncue_error_t *oncue_get_message(const oncue_message_t **message, const oncue_ge
 
 oncue_error_t *oncue_browse(const char *queue, const char *cursor, uint32_t max,
                             oncue_page_t *page) {
-    string_t name = lend(queue), from = lend(cursor);
+    string_t name = lend(queue), from = lend_if_some(cursor).val;
     oncue_handler_queues_page_t found;
     oncue_handler_types_error_t refused;
     if (!oncue_handler_queues_browse(&name, cursor == NULL ? NULL : &from, max, &found, &refused)) {
@@ -455,7 +460,7 @@ oncue_error_t *oncue_state_set(const char *key, const char *text) {
     wasi_keyvalue_store_error_t refused;
     if (!wasi_keyvalue_store_open(&store, &bucket, &refused)) return state_refusal(refused);
     const wasi_keyvalue_store_borrow_bucket_t lent = wasi_keyvalue_store_borrow_bucket(bucket);
-    message_handler_list_u8_t value = {(uint8_t *)text, lend(text).len};
+    message_handler_list_u8_t value = {(uint8_t *)text, lend_if_some(text).val.len};
     const bool is_done = text == NULL
                              ? wasi_keyvalue_store_method_bucket_delete(lent, &name, &refused)
                              : wasi_keyvalue_store_method_bucket_set(lent, &name, &value, &refused);
@@ -471,7 +476,7 @@ void oncue_host_set_expiring(const char *, size_t, const char *, size_t, uint64_
 oncue_error_t *oncue_state_set_expiring(const char *key, const char *text, uint64_t ttl) {
     if (text == NULL) return oncue_state_set(key, NULL);
     oncue_handler_queues_result_string_error_t result;
-    oncue_host_set_expiring(key, strlen(key), text, strlen(text), ttl, &result);
+    oncue_host_set_expiring(key, lend(key).len, text, strlen(text), ttl, &result);
     return result.is_err ? refusal(result.val.err) : NULL;
 }
 

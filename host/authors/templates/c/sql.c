@@ -187,6 +187,7 @@ static oncue_rows_t take_rows(const rows_t *found) {
 
 oncue_error_t *oncue_sql_query(const char *database, oncue_rows_t *rows, const char *statement,
                                const oncue_value_t *parameters, size_t count) {
+    if (statement == NULL) return oncue_retry(0, "the SQL statement is NULL");
     value_t *values = oncue_alloc(count * sizeof *values);
     for (size_t at = 0; at < count; at++) ONCUE_TRY(lend_value(&parameters[at], &values[at]));
     query_result_t result;
