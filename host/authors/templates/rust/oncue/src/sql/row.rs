@@ -17,16 +17,21 @@ const BUFFER: &str = "any value";
 /// How `serde_json::Value` describes itself.
 const JSON_VALUE: &str = "any valid JSON value";
 
+const BUFFERED_NUMERIC: &str = "a numeric cannot be read into a flattened field, an enum's variant \
+    or an adapter that buffers it; cast the column to the field's type: int8 for i64, float8 for \
+    f64, or text";
+
+const NON_FINITE: &str = "JSON cannot hold NaN or infinity, and a flattened field, an enum's \
+    variant or a buffering adapter may be JSON; read the column as a plain f64, or cast it to text";
+
 thread_local! {
-    /// Whether a `numeric` of the current row was refused. An adapter may ignore that error.
-    static HAS_REFUSED_NUMERIC: Cell<bool> = const { Cell::new(false) };
+    /// Why a value of the current row was refused. An adapter may ignore that error.
+    static REFUSAL: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
-fn buffered_numeric() -> Error {
-    Error::custom(
-        "a numeric cannot be read into a flattened field, an enum's variant or an adapter that \
-         buffers it; cast the column to the field's type: int8 for i64, float8 for f64, or text",
-    )
+fn refuse(reason: &'static str) -> Error {
+    REFUSAL.set(Some(reason));
+    Error::custom(reason)
 }
 
 /// Converts one row to `T`.
@@ -35,8 +40,8 @@ pub(super) fn deserialize<T: DeserializeOwned>(
     values: Vec<Value>,
 ) -> Result<T, super::Error> {
     let mut result = T::deserialize(Row { columns, values });
-    if HAS_REFUSED_NUMERIC.take() {
-        result = Err(buffered_numeric());
+    if let Some(reason) = REFUSAL.take() {
+        result = Err(Error::custom(reason));
     }
     result.map_err(|error| {
         let names: Vec<&str> = columns.iter().map(|column| &*column.name).collect();
@@ -291,20 +296,18 @@ impl<'de> Deserializer<'de> for Field {
             Scalar::Boolean(value) => visitor.visit_bool(value),
             Scalar::Integer(value) => visitor.visit_i64(value),
             // `serde_json::Value` would silently turn these values into `null`.
-            Scalar::Float(value) if !value.is_finite() && expects(&visitor, JSON_VALUE) => {
-                Err(Error::custom(format!(
-                    "JSON cannot hold the float {value}; read the column as f64, or cast it to text"
-                )))
+            Scalar::Float(value)
+                if !value.is_finite()
+                    && (expects(&visitor, JSON_VALUE) || expects(&visitor, BUFFER)) =>
+            {
+                Err(refuse(NON_FINITE))
             }
             Scalar::Float(value) => visitor.visit_f64(value),
             Scalar::Bytes(bytes) => {
                 SeqDeserializer::new(bytes.into_iter()).deserialize_any(visitor)
             }
             // The buffer hides the field's type, and serde may ignore a mismatch.
-            Scalar::Numeric(_) if expects(&visitor, BUFFER) => {
-                HAS_REFUSED_NUMERIC.set(true);
-                Err(buffered_numeric())
-            }
+            Scalar::Numeric(_) if expects(&visitor, BUFFER) => Err(refuse(BUFFERED_NUMERIC)),
             Scalar::Json(text)
             | Scalar::Numeric(text)
             | Scalar::Text(text)
