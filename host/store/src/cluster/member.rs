@@ -26,6 +26,9 @@ pub const LEASE: Duration = Duration::from_secs(5);
 /// The longest lease that a host can be configured with.
 pub const MAX_LEASE: Duration = Duration::from_secs(3600);
 
+const STUCK: &str = "this host has lost the store but has not finished its term as the owner; if \
+    that continues, check whether its disk hangs";
+
 const BEATS_PER_LEASE: u32 = 5;
 
 /// How long the store's owner keeps starting new work after its last successful lease renewal, in
@@ -319,8 +322,12 @@ impl Member {
         // Also report this as `trouble`, so that older versions do not hand the store to this host.
         let unfit = host_state.report.cause_of(Condition::HostUnfit);
         let unfit = unfit.map(|why| format!("{UNFIT}{why}"));
+        // An owner normally notices a takeover by itself, unless its commit thread is blocked.
+        let lease = host_state.roster.as_ref().map(|it| &it.state.lease);
+        let is_replaced = lease.is_some_and(|it| it.nonce != self.nonce());
+        let stuck = (is_owner && is_replaced && !self.is_confirmed()).then(|| STUCK.to_owned());
         HostReport {
-            trouble: host_state.report.trouble.clone().or(unfit),
+            trouble: host_state.report.trouble.clone().or(stuck).or(unfit),
             lag: if is_owner { Duration::ZERO } else { lag },
             now: self.clock.now(),
             ..host_state.report.clone()
