@@ -104,10 +104,19 @@ impl Security {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let mut fault = None;
-            if audit.needs_maintenance() {
-                let audit = audit.clone();
-                let maintained = tokio::task::spawn_blocking(move || audit.maintain()).await;
+            let mut fault = audit.hang();
+            if fault.is_none() && audit.needs_maintenance() {
+                let log = audit.clone();
+                let mut maintaining = tokio::task::spawn_blocking(move || log.maintain());
+                let maintained = loop {
+                    tokio::select! {
+                        maintained = &mut maintaining => break maintained,
+                        _ = ticks.tick() => {}
+                    }
+                    if let Some(hang) = audit.hang() {
+                        failing.report(service, Some(hang)).await;
+                    }
+                };
                 fault = maintained.unwrap_or_else(|error| Some(error.to_string()));
             }
             failing.report(service, fault).await;

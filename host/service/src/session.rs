@@ -426,10 +426,15 @@ impl Session {
     pub fn sync_audit(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let audit = self.config().audit.clone();
         Box::pin(async move {
-            if let Some(audit) = audit
-                && let Ok(Err(error)) = run_blocking(move || audit.sync()).await
-            {
-                tracing::error!("the audit log cannot be synced: {error}");
+            // Each further sync on a hung disk would occupy another thread.
+            let Some(audit) = audit.filter(|it| it.hang().is_none()) else {
+                return;
+            };
+            let synced = run_blocking(move || audit.sync());
+            match tokio::time::timeout(oncue_access::audit::SYNC_TIMEOUT, synced).await {
+                Ok(Ok(Err(error))) => tracing::error!("the audit log cannot be synced: {error}"),
+                Ok(_) => {}
+                Err(_) => tracing::error!("the audit log cannot be synced: the disk hangs"),
             }
         })
     }

@@ -19,6 +19,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 pub use oncue_api_types::AuditEntry as Entry;
 use oncue_manager::{Clock as _, SystemClock};
@@ -42,6 +43,9 @@ const FILES: usize = 10;
 
 /// The maximum length of an object name or path in an audit entry, in characters.
 pub const MAX_OBJECT: usize = 300;
+
+/// How long a request waits for its audit entry to be synced.
+pub const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The `result` of an audit entry for an operation that succeeded.
 pub const DONE: &str = "done";
@@ -76,6 +80,8 @@ struct AuditInner {
     /// Ensures that only one caller at a time syncs the audit file to disk. All callers that are
     /// waiting for the lock share the next sync.
     syncing: Mutex<()>,
+    /// The time at which the running sync began, if there is one.
+    sync_began: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -162,6 +168,7 @@ impl Audit {
             file_bytes,
             open: Mutex::new(open),
             syncing: Mutex::new(()),
+            sync_began: Mutex::new(None),
         })))
     }
 
@@ -310,6 +317,7 @@ impl Audit {
         open.has_unsynced_entries = false;
         let is_new = std::mem::take(&mut open.has_unsynced_name);
         drop(open);
+        *self.sync_began() = Some(Instant::now());
         let synced = file.sync_data().and_then(|()| match is_new {
             true => sync_directories(&self.0.directory),
             false => Ok(()),
@@ -321,7 +329,23 @@ impl Audit {
         } else if let Err(error) = checkpoint::record(&self.0.directory, &file, length) {
             tracing::debug!("the audit log's checkpoint cannot be updated: {error}");
         }
+        *self.sync_began() = None;
         synced
+    }
+
+    fn sync_began(&self) -> MutexGuard<'_, Option<Instant>> {
+        (self.0.sync_began.lock()).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns an alarm message if a sync has been running for longer than [`SYNC_TIMEOUT`].
+    /// Further calls of [`Self::sync`] would then block too.
+    pub fn hang(&self) -> Option<String> {
+        self.sync_began()
+            .filter(|it| it.elapsed() >= SYNC_TIMEOUT)?;
+        let directory = self.0.directory.display();
+        Some(format!(
+            "the audit log in \"{directory}\" cannot be synced: the disk does not respond"
+        ))
     }
 
     /// Returns the directory that contains the audit files.
