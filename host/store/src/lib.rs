@@ -58,10 +58,6 @@ pub use crc32c::crc32c as checksum;
 pub use error::{CommitError, StoreError, key_reused};
 use histogram::Distribution;
 
-/// The number of seconds that a commit or a read may wait for the disk before the store counts as
-/// stalled.
-pub const STALL_SECONDS: u64 = 60;
-
 /// Storage for messages, plugin state, definitions and task records.
 ///
 /// Methods may be called from any thread. `take`, `release` and `claim_due` only change memory,
@@ -317,6 +313,9 @@ pub trait Store: Send + Sync + 'static {
     /// Returns whether a commit has been waiting for the disk for over a minute. A shared store
     /// returns `false`, because its owner loses the lease instead.
     fn is_stalled(&self) -> bool;
+
+    /// Returns how long the current commit has been waiting for the disk, in whole seconds.
+    fn commit_wait(&self) -> u64;
 
     /// Describes the latest failure if reads keep failing for a reason other than corruption, such
     /// as an I/O error. Unlike [`Store::damage`], the report ends once reads stop failing.

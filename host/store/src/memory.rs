@@ -445,6 +445,10 @@ impl Store for MemoryStore {
         false
     }
 
+    fn commit_wait(&self) -> u64 {
+        0
+    }
+
     fn failing_reads(&self) -> Option<String> {
         None
     }

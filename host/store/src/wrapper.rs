@@ -233,6 +233,10 @@ impl<W: Wrapper> Store for W {
         self.inner().is_stalled()
     }
 
+    fn commit_wait(&self) -> u64 {
+        self.inner().commit_wait()
+    }
+
     fn failing_reads(&self) -> Option<String> {
         self.inner().failing_reads()
     }

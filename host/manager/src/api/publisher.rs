@@ -22,6 +22,7 @@ use super::handle::{Exchanges, Handle};
 use crate::contract::clock::Sleep;
 use crate::contract::error::ApiError;
 use crate::contract::routing::{Published, Routed};
+use crate::queues::channel::late_arrivals::{Backlog, LatePuts};
 
 /// The number of messages at which a publisher stops adding to one commit. A message counts once
 /// for each destination queue.
@@ -70,6 +71,8 @@ struct Flight {
     /// [`Publisher::push`].
     entries: Range<usize>,
     copies: Copies,
+    /// The messages to report if the commit succeeds. A full store refuses many attempts first.
+    late: Option<LatePuts>,
 }
 
 /// Publishes messages in order and reports one result for each. Dropping it abandons the messages
@@ -94,6 +97,7 @@ pub struct Publisher {
     /// The backoff timer. No messages are submitted to the store until it fires. The mutex only
     /// makes the type `Sync`.
     pause: Option<Mutex<Sleep<'static>>>,
+    backlog: Backlog,
 }
 
 impl Drop for Publisher {
@@ -119,6 +123,7 @@ impl Exchanges<'_> {
             chain: Chain::default(),
             unit_limit: UNIT_MESSAGES,
             pause: None,
+            backlog: Backlog::default(),
         }
     }
 }
@@ -189,10 +194,11 @@ impl Publisher {
             }
         }
         self.next = self.next.max(self.first);
-        match results.len() > before {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if results.len() == before {
+            return Poll::Pending;
         }
+        (self.backlog).note_results(!self.entries.is_empty(), self.handle.shared.now());
+        Poll::Ready(())
     }
 
     fn result(&self, routed: Routed, result: Result<Verdict, ApiError>) -> Published {
@@ -236,7 +242,9 @@ impl Publisher {
             }
             self.next += 1;
         }
-        let entries = start..self.next;
+        let (entries, shared) = (start..self.next, &self.handle.shared);
+        let delay = self.backlog.note_pending(shared.now());
+        let late = delay.map(|began| shared.late_puts(began, &unit));
         if unit.puts.is_empty()
             && (messages == 0 || !self.handle.shared.has_pending_deletion_mark())
         {
@@ -248,6 +256,7 @@ impl Publisher {
                 commit,
                 entries,
                 copies,
+                late,
             });
         }
         if must_wait {
@@ -290,11 +299,18 @@ impl Publisher {
 
     fn land(&mut self, flight: Flight, result: Result<Receipt, CommitError>) {
         let Flight {
-            entries, copies, ..
+            entries,
+            copies,
+            late,
+            ..
         } = flight;
         match result {
             Ok(receipt) => {
                 copies.committed(&self.handle, &receipt);
+                let shared = &self.handle.shared;
+                if let Some(write) = late.and_then(|it| shared.report_late_puts(&it)) {
+                    shared.store_late_arrivals(write);
+                }
                 self.unit_limit = (self.unit_limit * 2).min(UNIT_MESSAGES);
                 self.resolve(entries, |_, verdict| State::Done(Ok(verdict)));
             }

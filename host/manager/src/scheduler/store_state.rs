@@ -86,11 +86,10 @@ impl StoreState {
     /// Raises `store-stopped` while a commit is stalled on the disk, and clears it afterwards. The
     /// alarm is left unchanged if the store has stopped for another reason.
     pub(super) fn check_stall_alarm(&self, cx: &mut Context, now: Timestamp) {
+        let wait = cx.shared.store.commit_wait().saturating_mul(1_000);
+        (cx.shared.channels.late.suspension).note_commit_wait(wait, now);
         if self.stopped.is_none() {
             let stall = cx.shared.store.is_stalled().then_some(StopReason::Stalled);
-            if stall.is_some() {
-                cx.shared.channels.late.suspension.note_stall(now);
-            }
             let detail = stall.map(stop_detail);
             cx.set_alarm(Subject::Host, Alarm::StoreStopped, detail, now);
         }

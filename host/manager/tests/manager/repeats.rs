@@ -208,6 +208,42 @@ fn a_retry_that_waited_at_a_suspended_host_raises_an_alarm() {
 }
 
 #[test]
+fn a_retry_that_waited_for_a_failover_raises_an_alarm() {
+    for (minutes, is_raised) in [(0, false), (4, false), (6, true)] {
+        let config = ManagerConfig {
+            startup_wait: minutes * MINUTE,
+            ..ManagerConfig::default()
+        };
+        let mut rig = suspended_after(put_keyed, 11).reopen(config, Vec::new());
+        put_keyed(&mut rig);
+        assert_eq!(rig.depth("q"), 2);
+        assert_eq!(reports_unchecked_keys(&mut rig), is_raised);
+    }
+}
+
+#[test]
+fn a_publish_that_waited_for_a_full_store_raises_an_alarm() {
+    for (seconds, is_raised) in [(8, false), (25, true)] {
+        let (mut rig, store) = Rig::faulty();
+        rig.define("q", &[("idempotency-window", "20s")]);
+        bind(&mut rig, "amq.topic", "q", "#");
+        publish_keyed(&mut rig);
+        let mut retry = message("amq.topic", "a", "body");
+        retry.options.idempotency_key = Some("k".to_owned());
+        let mut publisher = rig.handle.exchanges().publisher(None);
+        store.refuse_commit(oncue_store::CommitError::Full);
+        publisher.push(rig.handle.exchanges().route(retry).unwrap());
+        publisher.flush();
+        (0..seconds).for_each(|_| rig.advance(1_000));
+        rig.ask(std::future::poll_fn(|cx| {
+            publisher.poll_results(cx, &mut Vec::new())
+        }));
+        assert_eq!(rig.depth("q"), 1 + u64::from(is_raised));
+        assert_eq!(reports_unchecked_keys(&mut rig), is_raised);
+    }
+}
+
+#[test]
 fn a_retry_that_waited_at_a_suspended_forwarder_raises_an_alarm() {
     for (minutes, is_raised) in [(4, false), (11, true)] {
         let mut rig = suspended_after(put_keyed, minutes);

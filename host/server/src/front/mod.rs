@@ -225,7 +225,8 @@ impl Front {
         self.route.borrow().term.is_some() && self.member.is_confirmed()
     }
 
-    fn owner_timeout(&self) -> Duration {
+    /// Returns how long a request waits for the store to have an owner.
+    pub fn owner_timeout(&self) -> Duration {
         MIN_OWNER_TIMEOUT.max(self.member.lease() * 2)
     }
 

@@ -8,8 +8,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::STALL_SECONDS;
 use crate::clock::Clock;
+
+/// The number of seconds that a commit or a read may wait for the disk before the store counts as
+/// stalled.
+const STALL_SECONDS: u64 = 60;
 
 /// The time for which reads must keep failing before the failure counts as persistent.
 const PERSISTENT_AFTER: Duration = Duration::from_secs(10);
@@ -35,9 +38,15 @@ impl DiskWait {
         self.0.store(0, Ordering::Relaxed);
     }
 
+    pub(super) fn seconds(&self, clock: &dyn Clock) -> u64 {
+        match self.0.load(Ordering::Relaxed) {
+            0 => 0,
+            since => clock.stopwatch().as_secs().saturating_sub(since),
+        }
+    }
+
     pub(super) fn is_overdue(&self, clock: &dyn Clock) -> bool {
-        let since = self.0.load(Ordering::Relaxed);
-        since != 0 && clock.stopwatch().as_secs() >= since + STALL_SECONDS
+        self.seconds(clock) >= STALL_SECONDS
     }
 }
 

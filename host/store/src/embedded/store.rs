@@ -398,6 +398,14 @@ impl Store for EmbeddedStore {
             && (shared.disk_wait.is_overdue(clock) || shared.body_reads.is_overdue(clock))
     }
 
+    fn commit_wait(&self) -> u64 {
+        let options = &self.shared.options;
+        match options.stepped {
+            true => 0,
+            false => self.shared.disk_wait.seconds(options.clock.as_ref()),
+        }
+    }
+
     fn failing_reads(&self) -> Option<String> {
         self.shared.read_failures.persistent()
     }

@@ -1,8 +1,8 @@
 //! Reports the messages that arrive too late to check their idempotency keys, for the alarm
 //! `keys-unchecked`.
 //!
-//! Such a message has waited for a channel, or in a socket while this host was suspended. It may
-//! repeat a put whose key has since expired.
+//! Such a message has waited for a channel, a failover or a full store, or in a socket while this
+//! host was suspended. It may repeat a put whose key has since expired.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{StateWrite, Unit};
-use oncue_store::{STALL_SECONDS, Store, StoreError};
+use oncue_store::{Store, StoreError};
 
 use super::write_row;
 use crate::queues::ManagerState;
@@ -27,10 +27,8 @@ const MAX_TURN_GAP: Millis = 5_000;
 /// How long a resumed host may take to read the requests that have waited for it, in milliseconds.
 const CATCH_UP_TIME: Millis = 10_000;
 
-/// How long a commit has already waited when the store reports a stall, in milliseconds.
-const STALL_TIME: Millis = STALL_SECONDS * 1_000;
-
-/// How long after a stall of the store clients may still retry their stalled puts, in milliseconds.
+/// The longest time after a stall of the store for which clients may still retry their stalled
+/// puts, in milliseconds.
 const RETRY_TIME: Millis = 60_000;
 
 /// Detects that the host was suspended, for example by SIGSTOP. A request does not say when it was
@@ -57,13 +55,25 @@ impl Suspension {
         self.last_turn.store(now.0, Ordering::Release);
     }
 
-    /// Records that the store is stalled on its disk. This counts as a suspension, because a key's
-    /// window runs while its commit waits.
-    pub(crate) fn note_stall(&self, now: Timestamp) {
-        let began = Timestamp(now.0.saturating_sub(STALL_TIME));
+    /// Records that requests may have waited for `wait` before the manager started.
+    pub(crate) fn note_start(&self, wait: Millis, now: Timestamp) {
+        if wait > 0 {
+            (self.began).store(now.0.saturating_sub(wait), Ordering::Relaxed);
+            (self.caught_up_at).store(now.after(CATCH_UP_TIME).0, Ordering::Release);
+        }
+    }
+
+    /// Records that a commit has been waiting for the disk for `wait`. A long wait counts as a
+    /// suspension, because a key's window runs while its commit waits.
+    pub(crate) fn note_commit_wait(&self, wait: Millis, now: Timestamp) {
+        if wait <= MAX_TURN_GAP {
+            return;
+        }
+        let began = Timestamp(now.0.saturating_sub(wait));
         let began = self.began(now).map_or(began, |earlier| earlier.min(began));
         self.began.store(began.0, Ordering::Relaxed);
-        (self.caught_up_at).store(now.after(RETRY_TIME).0, Ordering::Release);
+        let caught_up_at = now.after(wait.clamp(CATCH_UP_TIME, RETRY_TIME));
+        (self.caught_up_at).fetch_max(caught_up_at.0, Ordering::Release);
     }
 
     /// Returns the start of the suspension from which the host is still catching up, if any.
@@ -77,6 +87,39 @@ impl Suspension {
         (now.since(last_turn) > MAX_TURN_GAP && last_turn.0 > 0).then_some(last_turn)
     }
 }
+
+/// Detects that a publisher is held up, for example by a full store. Its later messages then wait
+/// too, in memory or in the client's socket.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    /// The time since which messages have been pending without any result.
+    pending_since: Option<Timestamp>,
+    /// The start of the last delay, and the time by which the publisher should have caught up.
+    delay: Option<(Timestamp, Timestamp)>,
+}
+
+impl Backlog {
+    /// Records that messages are pending. Returns the start of the delay that they may have
+    /// suffered, if any.
+    pub(crate) fn note_pending(&mut self, now: Timestamp) -> Option<Timestamp> {
+        let since = *self.pending_since.get_or_insert(now);
+        self.delay = self.delay.filter(|(_, caught_up_at)| now < *caught_up_at);
+        if now.since(since) > MAX_TURN_GAP {
+            let began = self.delay.map_or(since, |(began, _)| began.min(since));
+            self.delay = Some((began, now.after(CATCH_UP_TIME)));
+        }
+        self.delay.map(|(began, _)| began)
+    }
+
+    /// Records that some messages have got their results.
+    pub(crate) fn note_results(&mut self, has_more: bool, now: Timestamp) {
+        self.note_pending(now);
+        self.pending_since = has_more.then_some(now);
+    }
+}
+
+/// The ids of the messages whose keys could not be checked, by queue.
+pub(crate) type LatePuts = BTreeMap<QueueName, Vec<MessageId>>;
 
 #[derive(Default)]
 pub(crate) struct LateArrivals {
@@ -98,7 +141,7 @@ impl LateArrivals {
     pub(crate) fn report(
         &self,
         from: &ManagerName,
-        late: &BTreeMap<QueueName, Vec<MessageId>>,
+        late: &LatePuts,
         now: Timestamp,
     ) -> Option<StateWrite> {
         for (queue, ids) in late {
@@ -124,7 +167,7 @@ impl LateArrivals {
         self.queues.alarms(now, |queue| {
             format!(
                 "queue \"{queue}\" may have received duplicates. Messages waited for a channel, \
-                 or may have waited while this host was suspended, for more than half of the \
+                 or may have waited for the store or a suspended host, for more than half of the \
                  queue's current or former idempotency-window, so the keys of earlier puts may \
                  have expired"
             )
@@ -139,7 +182,8 @@ impl ManagerState {
     pub(crate) fn report_suspended_puts(&self, unit: &mut Unit) {
         let put_time = unit.puts.last().map(|put| put.header.put_time);
         if let Some(began) = put_time.and_then(|it| self.channels.late.suspension.began(it)) {
-            self.report_puts_waiting_since(began, unit);
+            let late = self.late_puts(began, unit);
+            unit.writes.extend(self.report_late_puts(&late));
         }
     }
 
@@ -154,17 +198,25 @@ impl ManagerState {
             tracing::warn!(%queue,
                 "forwarding a put whose idempotency key may have expired while the host was \
                  suspended");
-            // If the commit fails, the alarm still lasts until the host stops.
-            drop(self.store.commit(Unit {
-                writes: Vec::from_iter(late.raise([queue], now)),
-                ..Unit::default()
-            }));
+            if let Some(write) = late.raise([queue], now) {
+                self.store_late_arrivals(write);
+            }
         }
     }
 
+    /// Commits the `write` that stores the alarms. If that fails, they still last until the host
+    /// stops.
+    pub(crate) fn store_late_arrivals(&self, write: StateWrite) {
+        drop(self.store.commit(Unit {
+            writes: vec![write],
+            ..Unit::default()
+        }));
+    }
+
+    /// Returns the puts in `unit` whose keys may have expired, if they have waited since `began`.
     #[cold]
-    fn report_puts_waiting_since(&self, began: Timestamp, unit: &mut Unit) {
-        let (now, mut late) = (self.now(), BTreeMap::<_, Vec<_>>::new());
+    pub(crate) fn late_puts(&self, began: Timestamp, unit: &Unit) -> LatePuts {
+        let (now, mut late) = (self.now(), LatePuts::new());
         for put in &unit.puts {
             let Some(key) = &put.key else { continue };
             let (queue, window) = (&put.queue, key.until.since(put.header.put_time));
@@ -175,13 +227,18 @@ impl ManagerState {
                 late.entry(queue.clone()).or_default().push(put.header.id);
             }
         }
-        for (queue, ids) in &late {
+        late
+    }
+
+    /// Logs the `late` puts and raises their alarms. Returns the write that stores the alarms.
+    #[cold]
+    pub(crate) fn report_late_puts(&self, late: &LatePuts) -> Option<StateWrite> {
+        for (queue, ids) in late {
             tracing::warn!(%queue, ?ids,
-                "accepting messages whose idempotency keys may have expired while the host was \
-                 suspended");
+                "accepting messages whose idempotency keys may have expired while they waited for \
+                 the store or for this host");
         }
-        unit.writes
-            .extend(self.channels.late.raise(late.keys(), now));
+        self.channels.late.raise(late.keys(), self.now())
     }
 }
 
@@ -193,19 +250,22 @@ mod tests {
     fn a_stalled_store_counts_as_a_suspension_until_clients_have_retried() {
         let suspension = Suspension::default();
         let run_until = |seconds: std::ops::Range<u64>, is_stalled| {
-            let mut began = None;
+            let (start, mut began) = (Timestamp(seconds.start * 1_000), None);
             for now in seconds.map(|second| Timestamp(second * 1_000)) {
                 suspension.note_turn(now);
                 if is_stalled {
-                    suspension.note_stall(now);
+                    suspension.note_commit_wait(now.since(start), now);
                 }
                 began = suspension.began(now);
             }
             began
         };
-        assert_eq!(run_until(1..70, false), None);
-        assert_eq!(run_until(70..700, true), Some(Timestamp(10_000)));
-        assert_eq!(run_until(700..750, false), Some(Timestamp(10_000)));
+        assert_eq!(run_until(1..5, true), None);
+        assert_eq!(run_until(5..70, false), None);
+        assert_eq!(run_until(70..700, true), Some(Timestamp(70_000)));
+        assert_eq!(run_until(700..750, false), Some(Timestamp(70_000)));
         assert_eq!(run_until(750..770, false), None);
+        assert_eq!(run_until(770..800, true), Some(Timestamp(770_000)));
+        assert_eq!(run_until(800..840, false), None);
     }
 }

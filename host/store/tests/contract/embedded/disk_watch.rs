@@ -144,6 +144,7 @@ fn a_sync_that_hangs_for_a_minute_is_reported_until_it_returns() {
         .expect("a sync");
     clock.advance(59_000);
     assert!(!store.is_stalled());
+    assert!((58..=59).contains(&store.commit_wait()));
     clock.advance(3000);
     assert!(store.is_stalled());
     assert_eq!(store.status().stopped, None);
@@ -152,6 +153,7 @@ fn a_sync_that_hangs_for_a_minute_is_reported_until_it_returns() {
     commit.wait().expect("a commit");
     clock.advance(600_000);
     assert!(!store.is_stalled());
+    assert_eq!(store.commit_wait(), 0);
 }
 
 #[test]
