@@ -23,22 +23,41 @@ const MIN_REFUSALS: u32 = 4;
 #[derive(Clone, Debug, Default)]
 pub struct Overload(Arc<Mutex<BTreeMap<&'static str, Series>>>);
 
-#[derive(Debug)]
+/// A test of whether a limit would still refuse the client that it has refused.
+pub type Probe = Box<dyn Fn() -> bool + Send>;
+
 struct Series {
     first: Instant,
     last: Instant,
     count: u32,
     /// The reason for the first refusal. It is not updated, so that the alarm's text is stable.
     reason: String,
+    /// The probe of the last refusal, as long as it has found the limit exhausted at every check.
+    lockout: Option<Probe>,
+}
+
+impl std::fmt::Debug for Series {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.reason)
+    }
+}
+
+impl Series {
+    fn note(&mut self, now: Instant) {
+        if now.duration_since(self.last) >= Duration::from_secs(1) {
+            (self.last, self.count) = (now, self.count.saturating_add(1));
+        }
+    }
 }
 
 impl Overload {
-    /// Records that a client was refused at the limit named `limit`.
-    pub fn note(&self, limit: &'static str, reason: &str) {
-        self.note_at(limit, reason, Instant::now());
+    /// Records that a client was refused at the limit named `limit`. While `lockout` returns true,
+    /// the refusal counts as continuing, because the client may retry only rarely.
+    pub fn note(&self, limit: &'static str, reason: &str, lockout: Option<Probe>) {
+        self.note_at(limit, reason, lockout, Instant::now());
     }
 
-    fn note_at(&self, limit: &'static str, reason: &str, now: Instant) {
+    fn note_at(&self, limit: &'static str, reason: &str, lockout: Option<Probe>, now: Instant) {
         let mut all = self.0.lock();
         all.retain(|_, series| now.duration_since(series.last) < QUIET_TIME);
         let series = all.entry(limit).or_insert_with(|| Series {
@@ -46,20 +65,27 @@ impl Overload {
             last: now,
             count: 1,
             reason: reason.to_owned(),
+            lockout: None,
         });
-        if now.duration_since(series.last) >= Duration::from_secs(1) {
-            (series.last, series.count) = (now, series.count.saturating_add(1));
-        }
+        series.lockout = lockout;
+        series.note(now);
     }
 
-    /// Returns the reason for the alarm, or `None` if it should not be raised.
+    /// Returns the reason for the alarm, or `None` if it should not be raised. Call this about
+    /// once per second.
     #[must_use]
     pub fn alarm(&self) -> Option<String> {
         self.alarm_at(Instant::now())
     }
 
     fn alarm_at(&self, now: Instant) -> Option<String> {
-        let all = self.0.lock();
+        let mut all = self.0.lock();
+        for series in all.values_mut() {
+            series.lockout.take_if(|is_exhausted| !is_exhausted());
+            if series.lockout.is_some() {
+                series.note(now);
+            }
+        }
         let lasting = all.values().filter(|series| {
             series.count >= MIN_REFUSALS
                 && series.last.duration_since(series.first) >= RAISE_AFTER
@@ -78,9 +104,23 @@ mod tests {
         let (overload, start) = (Overload::default(), Instant::now());
         let time = |seconds| start + Duration::from_secs(seconds);
         for seconds in refusals {
-            overload.note_at("connections", "full", time(*seconds));
+            overload.note_at("connections", "full", None, time(*seconds));
         }
         overload.alarm_at(time(at)).is_some()
+    }
+
+    #[test]
+    fn one_refusal_raises_the_alarm_while_the_pool_stays_exhausted() {
+        let (overload, start) = (Overload::default(), Instant::now());
+        let pool = crate::quota::Pool::new(1, "connections", None, &overload);
+        let holder = crate::quota::Holder::default();
+        let leaked = pool.take_one(holder).expect("room");
+        assert!(pool.take_one(holder).is_err());
+        let is_raised = |seconds| overload.alarm_at(start + Duration::from_secs(seconds));
+        let raised = (1..600).filter_map(is_raised).count();
+        assert!((500..590).contains(&raised), "{raised}");
+        drop(leaked);
+        assert_eq!((600..800).map(is_raised).next_back(), Some(None));
     }
 
     #[test]

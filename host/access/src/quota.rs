@@ -140,12 +140,14 @@ impl Pool {
     /// Returns `too-many-requests` if the pool is full or the client has reached its quota.
     pub fn take_one(self: &Arc<Self>, holder: Holder) -> Result<Share, ApiError> {
         let mut share = self.share(holder);
-        share.try_grow(1, 1).map_err(|full| self.refusal(full))?;
+        share
+            .try_grow(1, 1)
+            .map_err(|full| self.refusal(full, holder, 1))?;
         Ok(share)
     }
 
-    fn refusal(&self, full: Full) -> ApiError {
-        let Self { total, unit, .. } = self;
+    fn refusal(self: &Arc<Self>, full: Full, holder: Holder, wanted: usize) -> ApiError {
+        let Self { total, unit, .. } = &**self;
         let fact = match full {
             Full::Pool => format!("all of the host's {total} {unit} are in use"),
             Full::Token(held) => {
@@ -164,7 +166,12 @@ impl Pool {
         }
         let setting = self.setting.map(|name| format!(" (see {name})"));
         let reason = format!("{fact}{}", setting.unwrap_or_default());
-        self.overload.note(unit, &reason);
+        let pool = Arc::downgrade(self);
+        let is_exhausted = move || {
+            let pool = pool.upgrade();
+            pool.is_some_and(|pool| pool.share(holder).try_grow(0, wanted).is_err())
+        };
+        (self.overload).note(unit, &reason, Some(Box::new(is_exhausted)));
         ApiError::new(Code::TooManyRequests, format!("{fact}; try again{hint}"))
     }
 }
@@ -210,7 +217,7 @@ impl Share {
     /// Returns `too-many-requests` if the pool or the client's quota has too little room.
     pub fn grow_now(&mut self, more: usize) -> Result<(), ApiError> {
         self.try_grow(more, more)
-            .map_err(|full| self.pool.refusal(full))
+            .map_err(|full| self.pool.refusal(full, self.holder, more))
     }
 
     /// Returns the number of permits or bytes that this reservation holds.
@@ -248,7 +255,8 @@ impl Share {
                 () = &mut late => break,
             }
         }
-        self.try_grow(more, rest).map_err(|full| pool.refusal(full))
+        self.try_grow(more, rest)
+            .map_err(|full| pool.refusal(full, self.holder, rest))
     }
 
     fn try_grow(&mut self, more: usize, rest: usize) -> Result<(), Full> {

@@ -351,8 +351,8 @@ alarms! {
     /// Clients keep being refused because a limit on connections, requests or memory is reached.
     ClientsRefused = "clients-refused",
         "look for an application that leaks connections or requests, for example with \"oncue \
-         connection list\", or raise the limit. This alarm clears two minutes after the last \
-         refusal";
+         connection list\", or raise the limit. This alarm clears two minutes after the \
+         limit has room again";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.

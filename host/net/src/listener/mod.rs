@@ -88,7 +88,7 @@ impl Listener {
                 Err(error) => {
                     let reason = format!("a connection could not be accepted: {error}");
                     tracing::warn!("{reason}");
-                    self.overload.note("accept", &reason);
+                    self.overload.note("accept", &reason, None);
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -116,7 +116,7 @@ impl Listener {
                 );
             }
             let reason = format!("{} has reached connections-per-address", address.ip());
-            self.overload.note("connections per address", &reason);
+            self.overload.note("connections per address", &reason, None);
             let refusal = self.protocol.refusal_per_address.clone();
             self.connections.closing.refuse(stream, refusal, false);
         }
