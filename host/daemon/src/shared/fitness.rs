@@ -10,12 +10,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use oncue_access::Access;
 use oncue_manager::Handle;
 use oncue_manager::contract::hosts::unreached_note;
 use oncue_manager::contract::plugin::UNSHARED;
 use oncue_runtime::Secrets;
-use oncue_server::Front;
+use oncue_server::{Front, Security};
 use oncue_store::cluster::{Condition, HostReport, Member, Roster};
 use tokio::task::block_in_place;
 
@@ -63,7 +62,7 @@ const UNREACHED_LEASES: u32 = 2;
 
 pub(super) struct Fitness {
     member: Arc<Member>,
-    access: Access,
+    security: Security,
     secrets: Secrets,
     /// The names of the secrets that the current configuration uses, separated by spaces. The
     /// active host computes this list, and standby hosts copy it to check that they could take
@@ -74,10 +73,10 @@ pub(super) struct Fitness {
 }
 
 impl Fitness {
-    pub(super) fn new(config: &Config, member: Arc<Member>, access: Access) -> Self {
+    pub(super) fn new(config: &Config, member: Arc<Member>, security: Security) -> Self {
         Self {
             member,
-            access,
+            security,
             secrets: Secrets::new(config.optional("secrets-dir").map(PathBuf::from)),
             needed: String::new(),
             unreached_since: None,
@@ -98,8 +97,8 @@ impl Fitness {
                 return;
             };
             let roster = self.member.roster().unwrap_or_default();
-            // The owner raises `tokens-unusable` instead.
-            let unusable = self.access.fault().filter(|_| handle.is_none());
+            // The owner raises alarms about these files instead.
+            let unusable = self.unusable_file().filter(|_| handle.is_none());
             match handle {
                 Some(handle) if round == 0 => self.publish_needed(&handle).await,
                 Some(_) => {}
@@ -115,6 +114,11 @@ impl Fitness {
             self.member.report_cause(Condition::HostUnfit, cause);
             tokio::time::sleep(self.member.beat().min(MAX_PAUSE)).await;
         }
+    }
+
+    fn unusable_file(&self) -> Option<String> {
+        let certificate = || self.security.tls.as_ref()?.reload_failure();
+        self.security.access.fault().or_else(certificate)
     }
 
     async fn publish_needed(&mut self, handle: &Handle) {

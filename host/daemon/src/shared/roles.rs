@@ -59,8 +59,8 @@ impl SharedHost<'_> {
         mut follower: Follower,
         mut starts_paused: bool,
     ) -> Result<(), Failure> {
-        let access = self.security.access.clone();
-        let fitness = Fitness::new(self.config, Arc::clone(&self.member), access);
+        let security = self.security.clone();
+        let fitness = Fitness::new(self.config, Arc::clone(&self.member), security);
         tokio::spawn(fitness.watch(Arc::downgrade(&self.front)));
         let warning = starts_paused.then(|| tokio::spawn(warn_of_pending_pause()));
         while let Some(store) = self.follow(follower).await? {
