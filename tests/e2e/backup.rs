@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use crate::auth::run;
 use crate::host::{Dirs, Host};
+use crate::mount::contents;
 
 /// Runs a line in a home; it must end with that code, and say those words.
 pub(crate) fn expect(home: &Dirs, line: &str, code: i32, words: &str) {
@@ -98,7 +99,9 @@ fn a_stopped_host_is_backed_up_and_no_kill_or_cut_leaves_a_part_of_it_to_be_serv
     fs::write(other.path().join("b"), &whole).unwrap();
     fs::write(other.path().join("cut"), cut).unwrap();
     expect(&other, "restore cut --data-dir data", 1, "is truncated");
-    assert_eq!(other.data().read_dir().unwrap().count(), 0);
+    assert_eq!(contents(&other.data()).len(), 0);
+    let log = other.try_start(&[], &[]).err().unwrap();
+    assert!(log.contains("[restore-unfinished]"), "{log}");
 
     let mut restore = Command::new(env!("CARGO_BIN_EXE_oncue"));
     restore

@@ -77,7 +77,7 @@ pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
         };
         let message = format!(
             "a restore into \"{directory}\" has not finished. If the restore is still running, \
-             wait for it. If the restore was interrupted, run `oncue restore` again. To begin \
+             wait for it. If it failed or was interrupted, run `oncue restore` again. To begin \
              with empty queues instead, remove \"{partial}\"{next_step}",
             directory = data.display(),
             partial = restoring.display()

@@ -58,10 +58,14 @@ fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
     fs::write(home.path().join("cut"), &whole[..whole.len() - 1]).unwrap();
     let restore = |file| format!("restore {file} --data-dir data --store {url}");
     expect(&home, "restore in --store nonsense", 2, "postgres://");
-    expect(&home, &restore("cut"), 1, "nothing was restored");
+    let no_host_starts = || {
+        let refusal = other.try_start(&["--store", &url], &[]).err().unwrap();
+        assert!(refusal.contains("restore-unfinished"), "{refusal}");
+    };
     kill_a_restore(&home.data(), &url, &whole[..whole.len() - 1]);
-    let refusal = other.try_start(&["--store", &url], &[]).err().unwrap();
-    assert!(refusal.contains("restore-unfinished"), "{refusal}");
+    no_host_starts();
+    expect(&home, &restore("cut"), 1, "nothing was restored");
+    no_host_starts();
     expect(&home, &restore("in"), 0, "2 messages");
     expect(&home, &restore("in"), 4, "never overwrites");
     assert!(!home.data().join("uploading").exists());

@@ -70,9 +70,8 @@ pub(in crate::commands) fn run(
     let staging = data.join(RESTORING);
     let built = staging.join(PARTIAL);
     build(context, &built, file, &mut reader).inspect_err(|_| {
-        // If removal fails, the leftover blocks hosts from starting until the next restore removes
-        // it.
-        let _ = fs::remove_dir_all(&staging);
+        // The staging directory stays, so that no host starts with an empty store instead.
+        let _ = fs::remove_dir_all(&built);
     })?;
     // This comes first, so that no crash can leave the store open to other callers.
     let has_no_tokens = restrict_access(data, reader.summary())

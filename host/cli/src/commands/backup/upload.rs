@@ -37,12 +37,8 @@ pub(super) fn run(
     if built.exists() {
         fs::remove_dir_all(&built).map_err(|error| unwritable(&built, error))?;
     }
-    oncue_daemon::mark_restore_begun(&database, true).map_err(failed)?;
-    let prepared = build(context, &built, file, reader).inspect_err(|_| {
-        // If this fails, hosts refuse to start until a restore succeeds.
-        let _ = oncue_daemon::mark_restore_begun(&database, false);
-    });
-    let done = prepared.and_then(|()| {
+    oncue_daemon::mark_restore_begun(&database).map_err(failed)?;
+    let done = build(context, &built, file, reader).and_then(|()| {
         context.screen.progress(|| format!("writing to {database}"));
         oncue_daemon::record_restore(&database, reader.summary()).map_err(failed)?;
         upload(&built, &database)

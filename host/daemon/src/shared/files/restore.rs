@@ -30,25 +30,23 @@ const FACT: &str = "restored-backup";
 /// The name of the record with the id of the store that was backed up.
 const SOURCE: &str = "restored-store";
 
-/// The name of the record that is not empty once a restore has begun. It matters only while the
+/// The name of the record that exists once a restore has begun. It matters only while the
 /// database has no store.
 const BEGUN: &str = "restore-begun";
 
-/// Records whether a restore into `database` has begun, so that no host creates an empty store in
+/// Records that a restore into `database` has begun, so that no host creates an empty store in
 /// its place.
 ///
 /// # Errors
 /// Fails if the database cannot be written.
-pub fn mark_restore_begun(database: &Postgres, has_begun: bool) -> io::Result<()> {
-    Files::new(database).record_fact(BEGUN, if has_begun { "yes" } else { "" }, true)
+pub fn mark_restore_begun(database: &Postgres) -> io::Result<()> {
+    Files::new(database).record_fact(BEGUN, "yes", true)
 }
 
 /// Fails if a restore into `database` has begun and has not stored its data.
 async fn refuse_unfinished(database: &Postgres) -> Result<(), Failure> {
     let is_unfinished = with_retries(database, |it| {
-        let has_begun = Files::new(&it)
-            .fact(BEGUN)?
-            .is_some_and(|text| !text.is_empty());
+        let has_begun = Files::new(&it).fact(BEGUN)?.is_some();
         let state = it.connect().look()?;
         Ok(has_begun && state.lease.epoch == 0 && state.base.is_none())
     });
@@ -57,7 +55,7 @@ async fn refuse_unfinished(database: &Postgres) -> Result<(), Failure> {
     }
     let message = format!(
         "a restore into {database} has not finished. If the restore is still running, wait for it. \
-         If the restore was interrupted, run `oncue restore` again. To begin with empty queues \
+         If it failed or was interrupted, run `oncue restore` again. To begin with empty queues \
          instead, drop the store's schema, or use another with ?schema=NAME"
     );
     Err(Failure::coded(Code::RestoreUnfinished, message))
