@@ -340,6 +340,27 @@ fn a_go_message_does_not_commit_while_a_worker_is_blocked_in_its_job() {
 
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_c_option_without_its_wrapper_is_not_built() {
+    require(&["clang-19"]);
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let folder = new_project(place.path(), "options", "c");
+    for (value, is_built) in [
+        ("true", false),
+        ("{true}", false),
+        ("ONCUE_SOME(true)", true),
+    ] {
+        let body = format!(r#"(void)message; return oncue_put("q", "", .persistent = {value});"#);
+        let source = format!("#include \"oncue/oncue.h\"\nONCUE_HANDLER(message) {{ {body} }}");
+        fs::write(folder.join("handler.c"), source).expect("written");
+        let mut build = Command::new("sh");
+        build.arg("build.sh").current_dir(&folder);
+        let output = build.env("PATH", search_path()).output().expect("sh runs");
+        assert_eq!(output.status.success(), is_built, "{value}: {output:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_go_program_that_opens_a_udp_socket_is_not_built() {
     require(&["go"]);
     let place = tempfile::tempdir().expect("a temporary directory");

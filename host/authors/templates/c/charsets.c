@@ -23,9 +23,22 @@ static bool has_prefix(const char *name, const char *prefix) {
     return *prefix == '\0';
 }
 
-// Refuses the conversions in which wasi-libc silently corrupts characters above U+FFFF.
+static bool is_east_asian(const char *name) {
+    static const char *const PREFIXES[] = {"big5",  "bigfive", "cp932",   "cp936", "cp949",
+                                           "cp950", "euc",     "iso2022", "gb",    "ks",
+                                           "shift", "sjis",    NULL};
+    for (const char *const *prefix = PREFIXES; *prefix != NULL; prefix++) {
+        if (has_prefix(name, *prefix)) return true;
+    }
+    return false;
+}
+
+// Refuses the conversions that wasi-libc gets wrong. UCS-2 loses characters above U+FFFF. The East
+// Asian decoders accept invalid input, and one then writes outside its buffer (CVE-2025-26519).
 iconv_t __wrap_iconv_open(const char *to, const char *from) {
-    if (!has_prefix(to, "ucs2") && !has_prefix(from, "gb18030")) return __real_iconv_open(to, from);
+    if (!has_prefix(to, "ucs2") && !is_east_asian(to) && !is_east_asian(from)) {
+        return __real_iconv_open(to, from);
+    }
     errno = EINVAL;
     return (iconv_t)-1;
 }
@@ -51,7 +64,7 @@ static size_t convert(iconv_t converter, char **in, size_t *in_left, char **out,
     return 0;
 }
 
-// Forgets the byte order or shift state of the previous text, which wasi-libc would keep. This
+// Forgets the byte order of the previous text, which wasi-libc would keep. This
 // relies on musl's layout: a descriptor with an even value points to such a structure.
 static void reset(iconv_t converter) {
     struct stateful {

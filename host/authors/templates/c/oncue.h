@@ -103,6 +103,10 @@ const char *oncue_property(const oncue_message_t *message, const char *name);
 /// An option for which 0 is a value too: `.priority = ONCUE_SOME(5)`.
 #define ONCUE_SOME(value) {.is_some = true, .val = (value)}
 
+// Without ONCUE_SOME, `.persistent = true` would set `is_some` and leave the value false.
+#pragma clang diagnostic error "-Wmissing-braces"
+#pragma clang diagnostic error "-Wmissing-field-initializers"
+
 /// A message to be put. What is left out takes the queue's default.
 typedef struct {
     const char *queue;
