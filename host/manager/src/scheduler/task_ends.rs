@@ -101,10 +101,12 @@ impl Manager {
         *self.stats.outcomes.entry(outcome.as_str()).or_default() += 1;
         self.stats.counts.ended(&record, outcome.is_failure());
         if outcome.is_failure() {
+            // The last message on the list may have committed.
+            let failed = record.messages.iter().rfind(|it| it.outcome.is_failure());
             tracing::warn!(
                 manager = self.shared.name, queue = %record.queue, process = %record.process,
                 version = failed_version.unwrap_or(record.digest.as_str()), task = %record.id,
-                message_id = record.messages.last().map(|last| tracing::field::display(last.id)),
+                message_id = failed.map(|it| tracing::field::display(it.id)),
                 trace = record.trace, worker = record.worker.as_ref().map(|it| it.as_str()),
                 outcome = outcome.as_str(), detail = record.detail.as_deref().unwrap_or(""),
                 "a task failed"
