@@ -143,3 +143,17 @@ fn amqp_waits_for_an_older_host_and_then_keeps_it_from_taking_over() {
     assert_eq!(view.candidates(), 0);
     assert!(view.hosts[1].trouble.as_ref().unwrap().contains("upgrade"));
 }
+
+#[test]
+fn a_replaced_owner_whose_commit_thread_is_blocked_cannot_take_over() {
+    let world = World::new();
+    let a = world.own("a", 0);
+    let mut b = world.own("b", 0);
+    world.pass(40, &mut b, || drop(a.member.refresh()));
+    let alarms = raised(&mut b);
+    assert!(alarms.contains(&"no-follower"), "{alarms:?}");
+    let view = hosts_view(&b.member);
+    let stuck = view.hosts.iter().find(|it| it.name == "a").unwrap();
+    assert!(stuck.trouble.as_ref().unwrap().contains("disk hangs"));
+    a.kill();
+}
