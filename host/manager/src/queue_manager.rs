@@ -109,9 +109,6 @@ pub struct ManagerConfig {
     /// During a failover, other hosts buffer their clients' acknowledgements. The grace period
     /// gives those acknowledgements time to reach this host.
     pub lease_grace: Millis,
-    /// How long a request may already have waited for this manager to start, in milliseconds. On a
-    /// shared store, requests wait during a failover.
-    pub startup_wait: Millis,
     /// The time without contact after which a worker is considered lost and its messages are
     /// redelivered, in milliseconds.
     pub worker_timeout: Millis,
@@ -164,7 +161,6 @@ impl Default for ManagerConfig {
             awaits_plugins: false,
             starts_paused: false,
             lease_grace: 0,
-            startup_wait: 0,
         }
     }
 }
@@ -247,7 +243,7 @@ impl Manager {
         let rollouts = Rollouts::new(plugins.clone());
         let timeout = config.worker_timeout;
         let handle = Handle::new(shared, plugins, config.awaits_plugins, timeout);
-        let (pauses, startup_wait) = (config.starts_paused, config.startup_wait);
+        let pauses = config.starts_paused;
         let mut manager = Self::new(config, task_host, checkpoint.alarms, rollouts, &handle);
         recent_losses::restore(&mut manager.cx, &mut manager.stalls, checkpoint.losses);
         manager.checkpoints.restarts = Restarts::after(checkpoint.short_runs, manager.shared.now());
@@ -256,8 +252,6 @@ impl Manager {
         manager.take_over(&recovered, &suspects, pauses).await?;
         manager.stalls.resume_searches(&manager.cx);
         manager.schedules.resume_alarms(&mut manager.cx);
-        let suspension = &manager.shared.channels.late.suspension;
-        suspension.note_start(startup_wait, manager.shared.now());
         Ok((manager, handle, plugin_commands))
     }
 

@@ -197,6 +197,12 @@ impl Service {
         let _ = self.0.stopping.subscribe().wait_for(|it| *it).await;
     }
 
+    /// Reports that a put has waited for `millis` before reaching this service, so that its
+    /// idempotency key may have expired.
+    pub fn report_put_wait(&self, millis: u64) {
+        self.0.handle.alarms().report_put_wait(millis);
+    }
+
     /// Raises `alarm`, which concerns a file such as the tokens file, or clears it if `fault` is
     /// `None`. Returns whether the queue manager received the report.
     pub async fn report_file(&self, alarm: Alarm, fault: Option<String>) -> bool {

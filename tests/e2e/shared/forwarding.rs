@@ -184,6 +184,31 @@ fn a_follower_takes_over_from_an_owner_whose_read_hangs() {
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_retry_that_waited_at_a_frozen_follower_raises_an_alarm() {
+    let database = Database::start();
+    let (_homes, [a, b]) = hosts::start(&database.url(), &LONG_LEASE);
+    a.define("orders", json!({ "idempotency-window": "4s" }));
+    let key = [("idempotency-key", "k")];
+    b.put_with("orders", &key, b"1");
+    b.freeze();
+    thread::scope(|scope| {
+        scope.spawn(|| b.put_with("orders", &key, b"1"));
+        // A delayed message measures the length of the suspension.
+        a.define_plain("timer");
+        a.put_with("timer", &[("oncue-delay", "7s")], b"");
+        until("the delay to end", || {
+            a.browse("timer")[0]["state"] == "ready"
+        });
+        b.signal("CONT");
+    });
+    until("the alarm", || {
+        let alarms = a.get("/v1/alarms").json();
+        alarms.to_string().contains("keys-unchecked")
+    });
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_put_waits_through_a_frozen_and_a_killed_owner_and_the_frozen_one_follows_again() {
     let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &["--store-lease", "3s"]);

@@ -59,6 +59,7 @@ pub(super) fn accept(
         properties,
         body,
         held,
+        ..
     } = publish;
     if method.immediate {
         return Err(Exception::new(ReplyCode::NotImplemented, "immediate=true"));

@@ -204,6 +204,9 @@ impl Channel {
         if self.has_waiting_acks {
             self.submit_acks();
         }
+        if let Some(wait) = publish.wait {
+            self.publishing.note_wait(wait);
+        }
         let reply_queue = self.consuming.reply_queue();
         let (message, receipt) = content::accept(&self.context.client, publish, reply_queue)?;
         match &mut self.transaction {

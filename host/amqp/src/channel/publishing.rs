@@ -95,6 +95,11 @@ impl Publishing {
         self.publisher.has_room()
     }
 
+    /// Records that the next messages may already have waited in the socket for `wait`.
+    pub(super) fn note_wait(&mut self, wait: std::time::Duration) {
+        self.publisher.note_wait(wait);
+    }
+
     /// Adds a message to the batch that [`Self::submit`] sends to the store.
     pub(super) fn push(&mut self, message: Publish, receipt: Receipt) -> Result {
         let exchange = message.exchange.clone();

@@ -18,6 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 use super::channels::Channels;
 use super::closing::Ending;
+use super::input_delay::InputDelay;
 use super::liveness::{CONTENT_TIME, Liveness, Verdict};
 use super::memory::{ALLOWANCE, Memory, Shortage};
 use super::suspension::Suspension;
@@ -82,6 +83,7 @@ pub(super) struct Connection<'a> {
     frame_max: u32,
     liveness: Liveness,
     suspension: Suspension,
+    input_delay: InputDelay,
     /// Set while the connection is waiting for free memory.
     ///
     /// The first element is the time at which the wait began. The second is `None` until
@@ -132,6 +134,7 @@ impl<'a> Connection<'a> {
             frame_max,
             liveness: Liveness::new(negotiated.heartbeat),
             suspension: Suspension::new(negotiated.heartbeat, Instant::now()),
+            input_delay: InputDelay::default(),
             starved: None,
             renewed: None,
         }
@@ -176,6 +179,10 @@ impl<'a> Connection<'a> {
         let mut token_check = Instant::now();
         loop {
             let pause = self.process_input()?;
+            if let Some(pause) = pause {
+                self.input_delay
+                    .pause(pause == Pause::RateLimit, Instant::now);
+            }
             let shortage = match pause {
                 Some(Pause::Memory(shortage)) => Some(shortage),
                 _ => None,
@@ -224,6 +231,7 @@ impl<'a> Connection<'a> {
         loop {
             let parsed = Frame::parse(&self.socket.input, self.frame_max);
             let Some(frame) = parsed.map_err(Exception::from)? else {
+                self.input_delay.resume(Instant::now);
                 return Ok(None);
             };
             let cost = self.machine.cost(&frame);
@@ -235,6 +243,7 @@ impl<'a> Connection<'a> {
             if frame.kind == FrameKind::Method && !self.registration.is_within_rate() {
                 return Ok(Some(Pause::RateLimit));
             }
+            self.input_delay.resume(Instant::now);
             let (number, size) = (frame.channel, frame.size());
             let step = self.machine.receive(frame, &mut self.replies);
             self.socket.input.advance(size);
@@ -254,6 +263,7 @@ impl<'a> Connection<'a> {
                     method: message.method,
                     properties: message.properties,
                     body: message.body,
+                    wait: self.input_delay.wait(Instant::now),
                 };
                 self.channels.send(number, Event::Publish(publish), None);
             }

@@ -26,6 +26,8 @@ pub struct Publish {
     /// The property flags and properties as the client encoded them. They are not validated.
     pub properties: Bytes,
     pub body: Bytes,
+    /// How long the message may have waited in the socket, if that is unusually long.
+    pub wait: Option<std::time::Duration>,
     /// A guard that counts this message's size towards the connection's backlog, which pauses
     /// socket reads when it grows too large. Keep the guard until the message is stored or refused.
     pub held: Held,

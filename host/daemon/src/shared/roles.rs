@@ -108,7 +108,6 @@ impl SharedHost<'_> {
     ) -> Result<Option<Host>, Failure> {
         let given = ManagerConfig {
             lease_grace: LEASE_GRACE,
-            startup_wait: self.front.owner_timeout().as_secs().saturating_mul(1_000),
             starts_paused,
             traces: self.traces.clone(),
             channel_link: Some(Arc::new(peers::of(self.config, runtime::Handle::current()))),

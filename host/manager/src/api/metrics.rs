@@ -75,6 +75,13 @@ impl Alarms<'_> {
         self.ask(Command::Alarms).await
     }
 
+    /// Reports that a put has waited for `millis` before reaching this manager. The next puts then
+    /// raise `keys-unchecked` if their keys may have expired meanwhile.
+    pub fn report_put_wait(self, millis: u64) {
+        let shared = self.shared;
+        (shared.channels.late.suspension).note_wait(millis, shared.now());
+    }
+
     /// Raises `alarm`, which concerns a file such as the tokens file, with `fault` as its reason.
     /// Clears the alarm if `fault` is `None`.
     ///

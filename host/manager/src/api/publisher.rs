@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use oncue_core::code::Code;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Chain, Receipt, Unit};
 use oncue_store::{Commit, CommitError};
 use parking_lot::Mutex;
@@ -138,6 +139,16 @@ impl Publisher {
             weight,
             state: State::Unsent,
         });
+    }
+
+    /// Records that the next messages may already have waited for `wait`, so that their idempotency
+    /// keys may have expired.
+    pub fn note_wait(&mut self, wait: Duration) {
+        let (now, wait) = (
+            self.handle.shared.now(),
+            wait.as_secs().saturating_mul(1_000),
+        );
+        (self.backlog).note_delay(Timestamp(now.0.saturating_sub(wait)), now);
     }
 
     /// Returns the number of messages whose result has not been returned yet.

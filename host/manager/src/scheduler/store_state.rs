@@ -87,7 +87,7 @@ impl StoreState {
     /// alarm is left unchanged if the store has stopped for another reason.
     pub(super) fn check_stall_alarm(&self, cx: &mut Context, now: Timestamp) {
         let wait = cx.shared.store.commit_wait().saturating_mul(1_000);
-        (cx.shared.channels.late.suspension).note_commit_wait(wait, now);
+        (cx.shared.channels.late.suspension).note_wait(wait, now);
         if self.stopped.is_none() {
             let stall = cx.shared.store.is_stalled().then_some(StopReason::Stalled);
             let detail = stall.map(stop_detail);

@@ -210,11 +210,8 @@ fn a_retry_that_waited_at_a_suspended_host_raises_an_alarm() {
 #[test]
 fn a_retry_that_waited_for_a_failover_raises_an_alarm() {
     for (minutes, is_raised) in [(0, false), (4, false), (6, true)] {
-        let config = ManagerConfig {
-            startup_wait: minutes * MINUTE,
-            ..ManagerConfig::default()
-        };
-        let mut rig = suspended_after(put_keyed, 11).reopen(config, Vec::new());
+        let mut rig = suspended_after(put_keyed, 11).reopen(ManagerConfig::default(), Vec::new());
+        rig.handle.alarms().report_put_wait(minutes * MINUTE);
         put_keyed(&mut rig);
         assert_eq!(rig.depth("q"), 2);
         assert_eq!(reports_unchecked_keys(&mut rig), is_raised);
@@ -239,6 +236,22 @@ fn a_publish_that_waited_for_a_full_store_raises_an_alarm() {
             publisher.poll_results(cx, &mut Vec::new())
         }));
         assert_eq!(rig.depth("q"), 1 + u64::from(is_raised));
+        assert_eq!(reports_unchecked_keys(&mut rig), is_raised);
+    }
+}
+
+#[test]
+fn a_publish_that_waited_in_its_socket_raises_an_alarm() {
+    for (minutes, is_raised) in [(4, false), (6, true)] {
+        let mut rig = suspended_after(publish_keyed, 0);
+        let mut new = message("amq.topic", "a", "body");
+        new.options.idempotency_key = Some("unknown".to_owned());
+        let mut publisher = rig.handle.exchanges().publisher(None);
+        publisher.note_wait(std::time::Duration::from_mins(minutes));
+        publisher.push(rig.handle.exchanges().route(new).unwrap());
+        rig.ask(std::future::poll_fn(|cx| {
+            publisher.poll_results(cx, &mut Vec::new())
+        }));
         assert_eq!(reports_unchecked_keys(&mut rig), is_raised);
     }
 }

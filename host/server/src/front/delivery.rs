@@ -148,6 +148,7 @@ impl Front {
                 .doubt
                 .is_some()
                 .then(|| attempts.puts(self.owner_timeout()));
+            admitted.report_wait(request, self.waited(request));
             let outcome = self.answer_here(admitted, request, puts).await;
             return Ok((outcome, attempts.doubt.is_some()));
         }
@@ -166,6 +167,12 @@ impl Front {
             outcome,
             matches!(request.effect(), Effect::Put | Effect::Settle),
         ))
+    }
+
+    /// Returns how long `request` may have waited at this host, in milliseconds.
+    pub(super) fn waited(&self, request: &Buffered) -> u64 {
+        let now = Instant::now();
+        millis(now - self.suspension.earliest_sending(request.arrived, now))
     }
 
     /// Returns whether this host neither owns the store nor has an owner to forward requests to.

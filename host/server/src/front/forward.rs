@@ -40,12 +40,13 @@ impl Front {
     pub(super) async fn answer_follower(
         self: &Arc<Self>,
         request: &Buffered,
-        puts: Repeatable,
+        Forwarded { puts, waited, .. }: Forwarded,
     ) -> Response {
         let only = |word| (StatusCode::SERVICE_UNAVAILABLE, [(OUTCOME, word)]).into_response();
         let Some(admitted) = self.admit(request.effect()) else {
             return only(NOT_DONE);
         };
+        admitted.report_wait(request, waited);
         match self.answer_here(admitted, request, Some(puts)).await {
             Outcome::Answered(mut response) => {
                 if let Some(code) = response.extensions().get::<Code>().copied() {
@@ -149,7 +150,12 @@ impl Front {
         let broken = || format!("the connection to host \"{}\" broke", owner.identity.name);
         let (mut copy, client) = (request.copy(), request.client.0);
         let signed = (owner.nonce, copy.method(), copy.uri());
-        let proof = self.secret.forwarded(signed, &Forwarded { client, puts });
+        let forwarded = Forwarded {
+            client,
+            puts,
+            waited: self.waited(request),
+        };
+        let proof = self.secret.forwarded(signed, &forwarded);
         copy.headers_mut().insert(FORWARDED, proof);
         let mut response = match link.sender.try_send_request(copy).await {
             Ok(response) => response.map(Body::new),

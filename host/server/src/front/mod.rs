@@ -7,6 +7,7 @@
 //! | `service` | accepts a request and reads its body |
 //! | `request` | buffers a request so that it can be sent again |
 //! | `delivery` | waits for an owner, and retries where that is safe |
+//! | `suspension` | detects that requests may have waited while this host was suspended |
 //! | `plugin_files` | delays requests until new plugin files have reached the database |
 //! | `term` | runs the routes while this host owns the store |
 //! | `forward`, `link`, `proof` | forward authenticated requests to another host |
@@ -30,6 +31,7 @@ mod reach;
 mod request;
 mod rivals;
 mod service;
+mod suspension;
 mod term;
 mod tunnel;
 
@@ -94,6 +96,7 @@ pub struct Front {
     /// The error message from the last failed health check of the active host.
     trouble: Mutex<String>,
     is_leaving: AtomicBool,
+    suspension: suspension::Suspension,
     permits: Arc<Pool>,
     bodies: Arc<Pool>,
     exchanges: ExchangeBodies,
@@ -131,6 +134,7 @@ impl Front {
             last_served: Mutex::default(),
             trouble: Mutex::new("this host is starting".to_owned()),
             is_leaving: AtomicBool::new(false),
+            suspension: suspension::Suspension::default(),
             permits: Pool::new(
                 options.max_connections,
                 "connections",
@@ -173,6 +177,7 @@ impl Front {
             let files = self.options.security.clone().watch_files(None);
             tokio::join!(
                 files,
+                self.suspension.watch(),
                 self.track_role(),
                 self.watch_owner(),
                 self.watch_hosts()
@@ -225,8 +230,7 @@ impl Front {
         self.route.borrow().term.is_some() && self.member.is_confirmed()
     }
 
-    /// Returns how long a request waits for the store to have an owner.
-    pub fn owner_timeout(&self) -> Duration {
+    fn owner_timeout(&self) -> Duration {
         MIN_OWNER_TIMEOUT.max(self.member.lease() * 2)
     }
 

@@ -42,6 +42,8 @@ pub(super) struct Greeting {
 pub(super) struct Forwarded {
     pub(super) client: SocketAddr,
     pub(super) puts: Repeatable,
+    /// How long the request may have waited at the forwarding host, in milliseconds.
+    pub(super) waited: u64,
 }
 
 impl Secret {
@@ -109,12 +111,16 @@ impl Secret {
     pub(super) fn forwarded(
         &self,
         (to, method, uri): (u64, &Method, &Uri),
-        Forwarded { client, puts }: &Forwarded,
+        Forwarded {
+            client,
+            puts,
+            waited,
+        }: &Forwarded,
     ) -> HeaderValue {
         let age = puts
             .in_doubt_for
             .map_or_else(|| "-".to_owned(), |age| age.to_string());
-        let words = format!("{client} {} {} {age}", puts.id, puts.window);
+        let words = format!("{client} {} {} {age} {waited}", puts.id, puts.window);
         self.sign(&format!("request {to} {method} {}", uri.path()), &words)
     }
 
@@ -146,6 +152,7 @@ impl Secret {
                 window: words.next()?.parse().ok()?,
                 in_doubt_for: words.next()?.parse().ok(),
             },
+            waited: words.next().map_or(Ok(0), str::parse).ok()?,
         })
     }
 }

@@ -114,7 +114,7 @@ impl FrontService {
             connection: Arc::clone(&self.connection),
         };
         let answer = match forwarded {
-            Some(forwarded) => Ok(front.answer_follower(&request, forwarded.puts).await),
+            Some(forwarded) => Ok(front.answer_follower(&request, forwarded).await),
             None if super::own::is_own(&request) => Box::pin(front.answer_own(&request)).await,
             None => front.deliver(&request, permit).await,
         };

@@ -52,6 +52,15 @@ pub(super) struct Admitted {
     counted: watch::Receiver<()>,
 }
 
+impl Admitted {
+    /// Tells the queue manager that `request` has waited for `millis`, if it is a put.
+    pub(super) fn report_wait(&self, request: &Buffered, millis: u64) {
+        if request.effect() == Effect::Put {
+            self.term.app.service.report_put_wait(millis);
+        }
+    }
+}
+
 impl Term {
     /// Waits until a handover of the store is requested, and returns the name of the host that
     /// should take over.

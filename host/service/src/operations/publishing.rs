@@ -222,6 +222,12 @@ impl Publisher {
         Ok(())
     }
 
+    /// Records that the next messages may already have waited for `wait`, so that their idempotency
+    /// keys may have expired.
+    pub fn note_wait(&mut self, wait: std::time::Duration) {
+        self.inner.note_wait(wait);
+    }
+
     /// Submits the messages buffered by [`Self::push`] to the store.
     pub fn flush(&mut self) {
         self.inner.flush();

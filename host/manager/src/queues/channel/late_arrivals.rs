@@ -55,17 +55,9 @@ impl Suspension {
         self.last_turn.store(now.0, Ordering::Release);
     }
 
-    /// Records that requests may have waited for `wait` before the manager started.
-    pub(crate) fn note_start(&self, wait: Millis, now: Timestamp) {
-        if wait > 0 {
-            (self.began).store(now.0.saturating_sub(wait), Ordering::Relaxed);
-            (self.caught_up_at).store(now.after(CATCH_UP_TIME).0, Ordering::Release);
-        }
-    }
-
-    /// Records that a commit has been waiting for the disk for `wait`. A long wait counts as a
-    /// suspension, because a key's window runs while its commit waits.
-    pub(crate) fn note_commit_wait(&self, wait: Millis, now: Timestamp) {
+    /// Records that a commit or a request has been waiting for `wait`. A long wait counts as a
+    /// suspension, because a key's window runs meanwhile.
+    pub(crate) fn note_wait(&self, wait: Millis, now: Timestamp) {
         if wait <= MAX_TURN_GAP {
             return;
         }
@@ -103,12 +95,21 @@ impl Backlog {
     /// suffered, if any.
     pub(crate) fn note_pending(&mut self, now: Timestamp) -> Option<Timestamp> {
         let since = *self.pending_since.get_or_insert(now);
-        self.delay = self.delay.filter(|(_, caught_up_at)| now < *caught_up_at);
         if now.since(since) > MAX_TURN_GAP {
-            let began = self.delay.map_or(since, |(began, _)| began.min(since));
-            self.delay = Some((began, now.after(CATCH_UP_TIME)));
+            self.note_delay(since, now);
         }
-        self.delay.map(|(began, _)| began)
+        self.began(now)
+    }
+
+    /// Records that messages have been held up since `since`.
+    pub(crate) fn note_delay(&mut self, since: Timestamp, now: Timestamp) {
+        let began = self.began(now).map_or(since, |began| began.min(since));
+        self.delay = Some((began, now.after(CATCH_UP_TIME)));
+    }
+
+    fn began(&self, now: Timestamp) -> Option<Timestamp> {
+        let (began, caught_up_at) = self.delay?;
+        (now < caught_up_at).then_some(began)
     }
 
     /// Records that some messages have got their results.
@@ -254,7 +255,7 @@ mod tests {
             for now in seconds.map(|second| Timestamp(second * 1_000)) {
                 suspension.note_turn(now);
                 if is_stalled {
-                    suspension.note_commit_wait(now.since(start), now);
+                    suspension.note_wait(now.since(start), now);
                 }
                 began = suspension.began(now);
             }
