@@ -413,6 +413,8 @@ fn the_c_kit_does_a_handlers_usual_work() {
     kit.puts("iconv", "Übel 5€", "Übel 5€|");
     kit.puts("iconv", "Müller Łódź", "Müller |Łódź");
     kit.puts("iconv-reset", "", "12");
+    kit.fails("null", "", "trapped");
+    kit.fails("bare-value", "", "ONCUE_SOME");
     kit.fails("unset-key", "", "passed to the kit is NULL");
     kit.fails("unset-header", &echo, "request header is NULL");
     kit.fails("unset-property", "", "\"tenant\" is NULL");

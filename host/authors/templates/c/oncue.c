@@ -251,6 +251,14 @@ typedef struct {
     oncue_handler_types_put_options_t options;
 } put_arguments_t;
 
+// Returns whether an option has a value that would be ignored.
+static bool lacks_wrapper(const oncue_put_t *put) {
+    return (!put->length.is_some && put->length.val != 0) ||
+           (!put->group_sequence.is_some && put->group_sequence.val != 0) ||
+           (!put->priority.is_some && put->priority.val != 0) ||
+           (!put->persistent.is_some && put->persistent.val);
+}
+
 static oncue_error_t *lend_put(const oncue_put_t *put, put_arguments_t *lent) {
     if (put->body == NULL) return oncue_retry(0, "the body of a put is NULL; use \"\" for none");
     if (put->expiry > INT64_MAX) {
@@ -259,6 +267,7 @@ static oncue_error_t *lend_put(const oncue_put_t *put, put_arguments_t *lent) {
     for (const char *const *pair = put->properties; pair != NULL && *pair != NULL; pair += 2) {
         if (pair[1] == NULL) return oncue_retry(0, "the value of property \"%s\" is NULL", *pair);
     }
+    if (lacks_wrapper(put)) return oncue_retry(0, "set a put's option as ONCUE_SOME(value)");
     lent->queue = lend(put->queue);
     lent->content = (oncue_handler_types_content_t){
         .tag = ONCUE_HANDLER_TYPES_CONTENT_BYTES,
@@ -269,9 +278,9 @@ static oncue_error_t *lend_put(const oncue_put_t *put, put_arguments_t *lent) {
         .correlation_id = lend_if_some(put->correlation_id),
         .reply_to = lend_if_some(put->reply_to),
         .group = lend_if_some(put->group),
-        .group_sequence = put->group_sequence,
-        .priority = put->priority,
-        .persistent = put->persistent,
+        .group_sequence = {put->group_sequence.is_some, put->group_sequence.val},
+        .priority = {put->priority.is_some, put->priority.val},
+        .persistent = {put->persistent.is_some, put->persistent.val},
         .content_type = lend_if_some(put->content_type),
         .properties = lend_pairs(put->properties),
         .delay = {put->delay > 0, put->delay},

@@ -103,21 +103,21 @@ const char *oncue_property(const oncue_message_t *message, const char *name);
 /// An option for which 0 is a value too: `.priority = ONCUE_SOME(5)`.
 #define ONCUE_SOME(value) {.is_some = true, .val = (value)}
 
-// Without ONCUE_SOME, `.persistent = true` would set `is_some` and leave the value false.
-#pragma clang diagnostic error "-Wmissing-braces"
-#pragma clang diagnostic error "-Wmissing-field-initializers"
+// The empty first member makes `.persistent = true` a compile error ("aggregate with no elements").
+// Otherwise that would set `is_some` and leave the value false.
+#define ONCUE_OPTION(type) struct { struct {} use_ONCUE_SOME; bool is_some; type val; }
 
 /// A message to be put. What is left out takes the queue's default.
 typedef struct {
     const char *queue;
     /// A text, or bytes if there is a `length`.
     const void *body;
-    message_handler_option_u32_t length;
+    ONCUE_OPTION(uint32_t) length;
     const char *correlation_id, *reply_to, *group, *content_type, *idempotency_key;
-    message_handler_option_u32_t group_sequence;
+    ONCUE_OPTION(uint32_t) group_sequence;
     /// From 0 to 9; higher ones are got first.
-    message_handler_option_u8_t priority;
-    message_handler_option_bool_t persistent;
+    ONCUE_OPTION(uint8_t) priority;
+    ONCUE_OPTION(bool) persistent;
     /// Name, value, name, value, ..., NULL.
     const char *const *properties;
     /// From the commit until it may be got, and until it is dropped.
