@@ -98,10 +98,12 @@ fn a_stopped_host_is_backed_up_and_no_kill_or_cut_leaves_a_part_of_it_to_be_serv
     let cut = &whole[..whole.len() - 1];
     fs::write(other.path().join("b"), &whole).unwrap();
     fs::write(other.path().join("cut"), cut).unwrap();
-    expect(&other, "restore cut --data-dir data", 1, "is truncated");
-    assert_eq!(contents(&other.data()).len(), 0);
-    let log = other.try_start(&[], &[]).err().unwrap();
-    assert!(log.contains("[restore-unfinished]"), "{log}");
+    for (file, error) in [("/dev/null", "backup"), ("cut", "is truncated")] {
+        expect(&other, &format!("restore {file} --data-dir data"), 1, error);
+        assert!(contents(&other.data()).iter().all(|it| it.1.is_empty()));
+        let log = other.try_start(&[], &[]).err().unwrap();
+        assert!(log.contains("[restore-unfinished]"), "{log}");
+    }
 
     let mut restore = Command::new(env!("CARGO_BIN_EXE_oncue"));
     restore

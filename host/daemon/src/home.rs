@@ -70,7 +70,8 @@ pub fn is_host_file(path: &Path) -> bool {
 /// Creating a local store in either case would silently start the host with empty queues.
 pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
     let (store, restoring) = (data.join(STORE), data.join(RESTORING));
-    if restoring.exists() && !store.exists() {
+    let is_empty = || fs::read_dir(&store).is_ok_and(|mut files| files.next().is_none());
+    if restoring.exists() && (!store.exists() || is_empty()) {
         let next_step = match has_had_store(data) {
             true => " and start once with --accept-loss",
             false => "",

@@ -42,8 +42,8 @@ pub(in crate::commands) fn run(
     let (file, screen) = (&args.file, &context.screen);
     let bad = |error| bad_file(file, &error);
     let input = open(file).map_err(|error| bad(error.into()))?;
-    let mut reader = Reader::open(input).map_err(bad)?;
     if args.check {
+        let mut reader = Reader::open(input).map_err(bad)?;
         check(context, file, &mut reader)?;
         return BackupInfo::of(&reader)
             .report(context, &format!("\"{}\" is intact", file.display()));
@@ -55,7 +55,7 @@ pub(in crate::commands) fn run(
     let data = Path::new(config.text("data-dir"));
     refuse_store_directory(data)?;
     if let Some(url) = config.optional("store") {
-        return super::upload::run(context, url, data, file, &mut reader);
+        return super::upload::run(context, url, data, file, input);
     }
     refuse_other_host(context, &config, "restore", Effect::Keeps)?;
     refuse_copy(
@@ -67,6 +67,8 @@ pub(in crate::commands) fn run(
          PostgreSQL instead",
     )?;
     let (directory_lock, _hosts) = claim(data)?;
+    // The input is read only now, so that no host can start while a pipe is slow or empty.
+    let mut reader = Reader::open(input).map_err(bad)?;
     let staging = data.join(RESTORING);
     let built = staging.join(PARTIAL);
     build(context, &built, file, &mut reader).inspect_err(|_| {

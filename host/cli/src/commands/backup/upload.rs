@@ -14,7 +14,7 @@ use oncue_store::embedded::EmbeddedStore;
 use oncue_terminal::exit::{Exit, Failure};
 
 use super::restore::{build, lock};
-use super::{BackupInfo, Context, store_options, unwritable};
+use super::{BackupInfo, Context, bad_file, store_options, unwritable};
 
 /// The name of the temporary directory in which a restore builds the store before uploading it to
 /// the database. Hosts never open this directory.
@@ -29,7 +29,7 @@ pub(super) fn run(
     url: &str,
     data: &Path,
     file: &Path,
-    reader: &mut Reader<impl BufRead>,
+    input: impl BufRead,
 ) -> Result<(), Failure> {
     let database = unused(url)?;
     let _lock = lock(data)?;
@@ -38,6 +38,7 @@ pub(super) fn run(
         fs::remove_dir_all(&built).map_err(|error| unwritable(&built, error))?;
     }
     oncue_daemon::mark_restore_begun(&database).map_err(failed)?;
+    let reader = &mut Reader::open(input).map_err(|error| bad_file(file, &error))?;
     let done = build(context, &built, file, reader).and_then(|()| {
         context.screen.progress(|| format!("writing to {database}"));
         oncue_daemon::record_restore(&database, reader.summary()).map_err(failed)?;
