@@ -78,8 +78,10 @@ fn unknown_properties<'a>(original: Option<&MessageJson>, args: &'a ResendArgs) 
     let Some(original) = original else {
         return Vec::new();
     };
+    // The host never shows the header BCC.
     let is_unknown = |name: &&String| {
-        !original.properties.contains_key(name.as_str())
+        name.as_str() != oncue_core::amqp::BCC
+            && !original.properties.contains_key(name.as_str())
             && !has_header(original.amqp.as_deref(), name)
     };
     args.unset.iter().filter(is_unknown).collect()
