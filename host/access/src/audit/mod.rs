@@ -103,7 +103,10 @@ impl Open {
     fn is_displaced(&self, path: &Path) -> bool {
         match (self.file.metadata(), std::fs::metadata(path)) {
             (Ok(own), Ok(named)) => (own.dev(), own.ino()) != (named.dev(), named.ino()),
-            (_, Err(error)) => error.kind() == io::ErrorKind::NotFound,
+            (_, Err(error)) => matches!(
+                error.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+            ),
             (Err(_), Ok(_)) => false,
         }
     }
