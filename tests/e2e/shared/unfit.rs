@@ -86,15 +86,17 @@ fn a_host_that_cannot_write_its_tokens_is_unfit_and_serves_as_the_last_resort() 
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
-fn a_follower_with_an_invalid_tokens_file_is_unfit() {
+fn a_follower_with_an_unusable_file_is_unfit() {
     let database = Database::start();
     let (homes, [a, b]) = hosts::start(&database.url(), &["--store-lease", "5s"]);
     let admin = token(&homes[0], &["ops", "--role", "admin"]);
     until("the token to spread", || {
         b.get("/v1/queues").status == 401 && homes[1].data().join("tokens.toml").exists()
     });
-    fs::write(homes[1].data().join("tokens.toml"), "garbage[").unwrap();
     let view = || ask(&a, &admin, "GET", "/v1/hosts").json();
+    fs::create_dir(homes[1].data().join("in-hand")).unwrap();
+    expect_unfit(view, "b", "in-hand");
+    fs::write(homes[1].data().join("tokens.toml"), "garbage[").unwrap();
     expect_unfit(view, "b", "tokens.toml");
 }
 

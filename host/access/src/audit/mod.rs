@@ -33,7 +33,7 @@ pub const DIRECTORY: &str = "audit";
 
 /// The name of the current audit file. Rotated files get a numeric suffix; the oldest file has the
 /// highest number.
-const FILE: &str = "audit.jsonl";
+pub const FILE: &str = "audit.jsonl";
 
 /// The size in bytes at which the audit file is rotated.
 const FILE_BYTES: u64 = 10 << 20;

@@ -6,10 +6,13 @@
 //! of them unfit, because no handover would help.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::fs::OpenOptions;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use oncue_access::audit;
 use oncue_manager::Handle;
 use oncue_manager::contract::hosts::unreached_note;
 use oncue_manager::contract::plugin::UNSHARED;
@@ -19,6 +22,7 @@ use oncue_store::cluster::{Condition, HostReport, Member, Roster};
 use tokio::task::block_in_place;
 
 use crate::config::Config;
+use crate::home::IN_FLIGHT_FILE;
 
 /// A key in the active host's status report. Its value lists the names of the secrets that the
 /// current configuration uses.
@@ -63,6 +67,8 @@ const UNREACHED_LEASES: u32 = 2;
 pub(super) struct Fitness {
     member: Arc<Member>,
     security: Security,
+    /// The files that this host must be able to write in order to serve or to restart.
+    files: [PathBuf; 2],
     secrets: Secrets,
     /// The names of the secrets that the current configuration uses, separated by spaces. The
     /// active host computes this list, and standby hosts copy it to check that they could take
@@ -73,10 +79,19 @@ pub(super) struct Fitness {
 }
 
 impl Fitness {
-    pub(super) fn new(config: &Config, member: Arc<Member>, security: Security) -> Self {
+    pub(super) fn new(
+        config: &Config,
+        member: Arc<Member>,
+        security: Security,
+        data: &Path,
+    ) -> Self {
         Self {
             member,
             security,
+            files: [
+                data.join(IN_FLIGHT_FILE),
+                data.join(audit::DIRECTORY).join(audit::FILE),
+            ],
             secrets: Secrets::new(config.optional("secrets-dir").map(PathBuf::from)),
             needed: String::new(),
             unreached_since: None,
@@ -98,13 +113,15 @@ impl Fitness {
             };
             let roster = self.member.roster().unwrap_or_default();
             // The owner raises alarms about these files instead.
-            let unusable = self.unusable_file().filter(|_| handle.is_none());
+            let unusable = handle
+                .is_none()
+                .then(|| block_in_place(|| self.unusable_file()));
             match handle {
                 Some(handle) if round == 0 => self.publish_needed(&handle).await,
                 Some(_) => {}
                 None => self.adopt_needed(&roster),
             }
-            let cause = block_in_place(|| self.cause(&roster)).or(unusable);
+            let cause = block_in_place(|| self.cause(&roster)).or(unusable.flatten());
             if let Some(cause) = cause.as_ref().filter(|_| !self.member.is_unfit()) {
                 tracing::warn!(
                     "in a failover, this host will take over the shared store only as a last \
@@ -118,7 +135,13 @@ impl Fitness {
 
     fn unusable_file(&self) -> Option<String> {
         let certificate = || self.security.tls.as_ref()?.reload_failure();
-        self.security.access.fault().or_else(certificate)
+        let unwritable = |path: &PathBuf| {
+            let error = OpenOptions::new().read(true).write(true).open(path).err()?;
+            (error.kind() != ErrorKind::NotFound)
+                .then(|| format!("this host cannot open \"{}\": {error}", path.display()))
+        };
+        let fault = self.security.access.fault().or_else(certificate);
+        fault.or_else(|| self.files.iter().find_map(unwritable))
     }
 
     async fn publish_needed(&mut self, handle: &Handle) {

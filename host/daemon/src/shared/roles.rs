@@ -60,7 +60,12 @@ impl SharedHost<'_> {
         mut starts_paused: bool,
     ) -> Result<(), Failure> {
         let security = self.security.clone();
-        let fitness = Fitness::new(self.config, Arc::clone(&self.member), security);
+        let fitness = Fitness::new(
+            self.config,
+            Arc::clone(&self.member),
+            security,
+            &self.home.data,
+        );
         tokio::spawn(fitness.watch(Arc::downgrade(&self.front)));
         let warning = starts_paused.then(|| tokio::spawn(warn_of_pending_pause()));
         while let Some(store) = self.follow(follower).await? {
