@@ -3,11 +3,13 @@
 //! A burst that briefly reaches a limit is normal, and clients retry. Refusals that continue mean
 //! that clients are locked out, for example by an application that leaks connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+
+use crate::quota::Holder;
 
 /// How long refusals must continue before the alarm is raised.
 const RAISE_AFTER: Duration = Duration::from_secs(30);
@@ -23,8 +25,11 @@ const MIN_REFUSALS: u32 = 4;
 #[derive(Clone, Debug, Default)]
 pub struct Overload(Arc<Mutex<BTreeMap<&'static str, Series>>>);
 
-/// A test of whether a limit would still refuse the client that it has refused.
-pub type Probe = Box<dyn Fn() -> bool + Send>;
+/// The maximum number of locked-out clients that are tracked for one limit.
+const MAX_LOCKOUTS: usize = 64;
+
+/// A test of whether a limit would still refuse a client.
+type Probe = Box<dyn Fn() -> bool + Send>;
 
 struct Series {
     first: Instant,
@@ -32,8 +37,8 @@ struct Series {
     count: u32,
     /// The reason for the first refusal. It is not updated, so that the alarm's text is stable.
     reason: String,
-    /// The probe of the last refusal, as long as it has found the limit exhausted at every check.
-    lockout: Option<Probe>,
+    /// The refused clients for which every check since has found the limit exhausted.
+    lockouts: HashMap<Holder, Probe>,
 }
 
 impl std::fmt::Debug for Series {
@@ -51,13 +56,31 @@ impl Series {
 }
 
 impl Overload {
-    /// Records that a client was refused at the limit named `limit`. While `lockout` returns true,
-    /// the refusal counts as continuing, because the client may retry only rarely.
-    pub fn note(&self, limit: &'static str, reason: &str, lockout: Option<Probe>) {
-        self.note_at(limit, reason, lockout, Instant::now());
+    /// Records that a client was refused at the limit named `limit`.
+    pub fn note(&self, limit: &'static str, reason: &str) {
+        self.note_at(limit, reason, Instant::now());
     }
 
-    fn note_at(&self, limit: &'static str, reason: &str, lockout: Option<Probe>, now: Instant) {
+    /// Like [`Self::note`], but the refusal counts as continuing while `is_exhausted` returns true,
+    /// because `client` may retry only rarely.
+    pub fn note_lockout(
+        &self,
+        limit: &'static str,
+        reason: &str,
+        client: Holder,
+        is_exhausted: impl Fn() -> bool + Send + 'static,
+    ) {
+        self.note(limit, reason);
+        let mut all = self.0.lock();
+        if let Some(series) = all
+            .get_mut(limit)
+            .filter(|it| it.lockouts.len() < MAX_LOCKOUTS)
+        {
+            series.lockouts.insert(client, Box::new(is_exhausted));
+        }
+    }
+
+    fn note_at(&self, limit: &'static str, reason: &str, now: Instant) {
         let mut all = self.0.lock();
         all.retain(|_, series| now.duration_since(series.last) < QUIET_TIME);
         let series = all.entry(limit).or_insert_with(|| Series {
@@ -65,9 +88,8 @@ impl Overload {
             last: now,
             count: 1,
             reason: reason.to_owned(),
-            lockout: None,
+            lockouts: HashMap::new(),
         });
-        series.lockout = lockout;
         series.note(now);
     }
 
@@ -81,8 +103,8 @@ impl Overload {
     fn alarm_at(&self, now: Instant) -> Option<String> {
         let mut all = self.0.lock();
         for series in all.values_mut() {
-            series.lockout.take_if(|is_exhausted| !is_exhausted());
-            if series.lockout.is_some() {
+            series.lockouts.retain(|_, is_exhausted| is_exhausted());
+            if !series.lockouts.is_empty() {
                 series.note(now);
             }
         }
@@ -104,7 +126,7 @@ mod tests {
         let (overload, start) = (Overload::default(), Instant::now());
         let time = |seconds| start + Duration::from_secs(seconds);
         for seconds in refusals {
-            overload.note_at("connections", "full", None, time(*seconds));
+            overload.note_at("connections", "full", time(*seconds));
         }
         overload.alarm_at(time(at)).is_some()
     }
@@ -113,9 +135,10 @@ mod tests {
     fn one_refusal_raises_the_alarm_while_the_pool_stays_exhausted() {
         let (overload, start) = (Overload::default(), Instant::now());
         let pool = crate::quota::Pool::new(1, "connections", None, &overload);
-        let holder = crate::quota::Holder::default();
+        let holder = Holder::default();
         let leaked = pool.take_one(holder).expect("room");
         assert!(pool.take_one(holder).is_err());
+        overload.note_lockout("connections", "full", Holder::named("other"), || false);
         let is_raised = |seconds| overload.alarm_at(start + Duration::from_secs(seconds));
         let raised = (1..600).filter_map(is_raised).count();
         assert!((500..590).contains(&raised), "{raised}");

@@ -25,7 +25,7 @@ static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 ///
 /// The value is a keyed hash of the client's token name or network address. A client with the value
 /// `None` is exempt from per-client quotas, but the overall limit still applies.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Holder(Option<u64>);
 
 impl Holder {
@@ -171,7 +171,7 @@ impl Pool {
             let pool = pool.upgrade();
             pool.is_some_and(|pool| pool.share(holder).try_grow(0, wanted).is_err())
         };
-        (self.overload).note(unit, &reason, Some(Box::new(is_exhausted)));
+        (self.overload).note_lockout(unit, &reason, holder, is_exhausted);
         ApiError::new(Code::TooManyRequests, format!("{fact}; try again{hint}"))
     }
 }

@@ -273,6 +273,10 @@ impl Server {
         self.0.options.max_message_size
     }
 
+    pub(crate) fn overload(&self) -> &Overload {
+        &self.0.options.overload
+    }
+
     pub(crate) fn pools(&self) -> &Pools {
         &self.0.pools
     }

@@ -350,6 +350,10 @@ impl<'a> Connection<'a> {
         if notice.is_none() && since.elapsed() >= BLOCKED_AFTER {
             *notice = Some(self.output.outbox(0).block("low on memory"));
         }
+        if notice.is_some() {
+            let reason = "AMQP publishers are blocked for lack of memory (see body-limit)";
+            self.server.overload().note("bytes for AMQP", reason);
+        }
     }
 
     /// Returns whether the server is blocking the client, and if so marks the client's queues as in

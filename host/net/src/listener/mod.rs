@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oncue_access::overload::Overload;
+use oncue_access::quota::Holder;
 use oncue_access::throttle::Throttle;
 use tokio::net::{TcpListener, TcpSocket};
 
@@ -88,7 +89,7 @@ impl Listener {
                 Err(error) => {
                     let reason = format!("a connection could not be accepted: {error}");
                     tracing::warn!("{reason}");
-                    self.overload.note("accept", &reason, None);
+                    self.overload.note("accept", &reason);
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -115,8 +116,13 @@ impl Listener {
                     address = address.ip()
                 );
             }
-            let reason = format!("{} has reached connections-per-address", address.ip());
-            self.overload.note("connections per address", &reason, None);
+            let (ip, addresses) = (address.ip(), self.addresses.clone());
+            self.overload.note_lockout(
+                "connections per address",
+                &format!("{ip} has reached connections-per-address"),
+                Holder::of_address(ip),
+                move || addresses.take(ip).is_none(),
+            );
             let refusal = self.protocol.refusal_per_address.clone();
             self.connections.closing.refuse(stream, refusal, false);
         }
