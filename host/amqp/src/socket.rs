@@ -32,6 +32,8 @@ pub(crate) struct Socket {
     /// The bytes that have been read and not processed.
     pub(crate) input: BytesMut,
     read_size: usize,
+    /// Whether a read has found the stream empty. The caller resets this.
+    pub(crate) was_drained: bool,
     /// The bytes that wait to be written.
     pub(crate) unwritten: VecDeque<Bytes>,
     /// Whether TLS may still buffer bytes that were written.
@@ -51,6 +53,7 @@ impl Socket {
             stream,
             input: BytesMut::new(),
             read_size: MIN_READ,
+            was_drained: false,
             unwritten: VecDeque::new(),
             needs_flush: false,
         }
@@ -99,7 +102,10 @@ impl Socket {
         }
         let polled = pin!(self.stream.read_buf(&mut self.input)).poll(context)?;
         match polled {
-            Poll::Pending => Ok(0),
+            Poll::Pending => {
+                self.was_drained = true;
+                Ok(0)
+            }
             Poll::Ready(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Poll::Ready(count) => {
                 if count >= self.read_size / 2 {

@@ -55,6 +55,7 @@ fn run_host(
 ) -> Result<(), Failure> {
     let home = Home::make(config)?;
     let security = security::of(config, &home.data)?;
+    let bound = std::time::Instant::now();
     let listener = listen(config.text("listen"), &security)?;
     let listeners = (listener, amqp::Bound::new(config, &security)?);
     let (runtime, signals) = start_runtime()?;
@@ -78,6 +79,9 @@ fn run_host(
                 return Err(failure);
             }
         };
+        // Requests have been waiting in the listeners during the recovery.
+        let waited = bound.elapsed().as_secs().saturating_mul(1_000);
+        host.handle().alarms().report_put_wait(waited);
         let sending = otlp.map(Otlp::start);
         let known = security.clone();
         let reload = || {

@@ -188,11 +188,17 @@ fn a_retry_that_waited_at_a_frozen_follower_raises_an_alarm() {
     let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &LONG_LEASE);
     a.define("orders", json!({ "idempotency-window": "4s" }));
-    let key = [("idempotency-key", "k")];
-    b.put_with("orders", &key, b"1");
+    let binding = json!({"binding": [{"exchange": "amq.fanout", "queue": "orders"}]});
+    a.send_json("POST", "/v1/definitions", &binding).expect(200);
+    let (path, key) = (
+        "/v1/exchanges/amq.fanout/messages",
+        [("idempotency-key", "k")],
+    );
+    let publish = || assert!(b.request("POST", path, &key, b"1").unwrap().status < 300);
+    publish();
     b.freeze();
     thread::scope(|scope| {
-        scope.spawn(|| b.put_with("orders", &key, b"1"));
+        scope.spawn(publish);
         // A delayed message measures the length of the suspension.
         a.define_plain("timer");
         a.put_with("timer", &[("oncue-delay", "7s")], b"");

@@ -22,6 +22,8 @@ pub(super) struct InputDelay {
     pause: Option<(Instant, bool)>,
     /// The start of the last backlog, and the time by which it should have been read.
     backlog: Option<(Instant, Instant)>,
+    /// Whether only the rate limit has caused that backlog.
+    is_throttled_only: bool,
 }
 
 impl InputDelay {
@@ -42,8 +44,17 @@ impl InputDelay {
             (false, false) => return,
         };
         let earlier = self.backlog.filter(|(_, end)| since < *end);
+        self.is_throttled_only = lasts == RATE_GAP && (earlier.is_none() || self.is_throttled_only);
         let (began, end) = earlier.unwrap_or((since, now));
         self.backlog = Some((began, end.max(now + lasts)));
+    }
+
+    /// Records that the socket was empty, which ends a backlog behind the rate limit. After a long
+    /// pause, the client's own buffer may still hold old frames.
+    pub(super) fn note_drained(&mut self) {
+        if self.is_throttled_only {
+            self.backlog = None;
+        }
     }
 
     /// Returns how long the current frame may have waited, if that is unusually long.
@@ -66,6 +77,8 @@ mod tests {
             delay.resume(|| now);
         }
         let wait = delay.wait(|| now);
+        delay.note_drained();
+        assert_eq!(delay.wait(|| now), wait.filter(|_| !is_rate_limit));
         assert_eq!(delay.wait(|| now + CATCH_UP_TIME), None);
         wait.map(|it| it.as_secs())
     }

@@ -178,6 +178,9 @@ impl<'a> Connection<'a> {
         let mut stopping = std::pin::pin!(self.server.stopping());
         let mut token_check = Instant::now();
         loop {
+            if std::mem::take(&mut self.socket.was_drained) {
+                self.input_delay.note_drained();
+            }
             let pause = self.process_input()?;
             if let Some(pause) = pause {
                 self.input_delay

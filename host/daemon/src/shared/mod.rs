@@ -130,6 +130,7 @@ impl<'a> SharedHost<'a> {
         let admission = restore::admit(database, &home.data, accepts_stale).await?;
         let tokens = SharedTokens::fetch(database, &home.data).await?;
         let security = security::of(config, &home.data)?;
+        let bound = std::time::Instant::now();
         let listener = listen(config.text("listen"), &security)?;
         let amqp = amqp::Bound::new(config, &security)?;
         let member = Member::new(
@@ -157,6 +158,7 @@ impl<'a> SharedHost<'a> {
         };
         let front = Front::new(Arc::clone(&member), secret, roots, options)
             .context("cannot set up the TLS client for connections to the store's other hosts")?;
+        front.note_listening_since(bound);
         peers::follow_ca_file(config, front.trust());
         joining::register(database, &member, &front).await?;
         database_watch::start(database, &member)

@@ -198,6 +198,11 @@ impl Front {
         self.links.pool.trust()
     }
 
+    /// Records when the listener was bound. Requests wait in it until [`Self::serve`] runs.
+    pub fn note_listening_since(&self, bound: std::time::Instant) {
+        self.suspension.begin_at(bound.into());
+    }
+
     /// Tells load balancers that this host is about to stop. It continues to answer requests.
     pub fn announce_leaving(&self) {
         self.is_leaving.store(true, Ordering::Relaxed);

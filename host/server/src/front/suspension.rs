@@ -23,6 +23,11 @@ struct State {
 }
 
 impl Suspension {
+    /// Counts the time since `start` as a suspension, if no check follows soon after it.
+    pub(super) fn begin_at(&self, start: Instant) {
+        self.0.lock().last_check = Some(start);
+    }
+
     /// Checks for a suspension once per second, until the future is dropped.
     pub(super) async fn watch(&self) {
         loop {

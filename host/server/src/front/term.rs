@@ -53,9 +53,12 @@ pub(super) struct Admitted {
 }
 
 impl Admitted {
-    /// Tells the queue manager that `request` has waited for `millis`, if it is a put.
+    /// Tells the queue manager that `request` has waited for `millis`, if it may put or publish.
     pub(super) fn report_wait(&self, request: &Buffered, millis: u64) {
-        if request.effect() == Effect::Put {
+        if matches!(
+            request.effect(),
+            Effect::Put | Effect::Settle | Effect::Change
+        ) {
             self.term.app.service.report_put_wait(millis);
         }
     }

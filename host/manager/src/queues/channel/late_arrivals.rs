@@ -168,9 +168,9 @@ impl LateArrivals {
         self.queues.alarms(now, |queue| {
             format!(
                 "queue \"{queue}\" may have received duplicates. Messages waited for a channel, \
-                 or may have waited for the store or a suspended host, for more than half of the \
-                 queue's current or former idempotency-window, so the keys of earlier puts may \
-                 have expired"
+                 or may have waited for the store, a rate limit or a suspended host, for more than \
+                 half of the queue's current or former idempotency-window, so the keys of earlier \
+                 puts may have expired"
             )
         })
     }
