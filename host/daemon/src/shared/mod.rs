@@ -130,8 +130,7 @@ impl<'a> SharedHost<'a> {
         let admission = restore::admit(database, &home.data, accepts_stale).await?;
         let tokens = SharedTokens::fetch(database, &home.data).await?;
         let security = security::of(config, &home.data)?;
-        let bound = std::time::Instant::now();
-        let listener = listen(config.text("listen"), &security)?;
+        let (listener, bound) = (listen(config.text("listen"), &security)?, Instant::now());
         let amqp = amqp::Bound::new(config, &security)?;
         let member = Member::new(
             Arc::new(database.clone()),
