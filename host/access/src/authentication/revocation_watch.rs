@@ -52,7 +52,7 @@ impl RevocationWatch {
             let count = lost.len();
             match revocations::lock_and_add(path, lost) {
                 Ok(()) => {
-                    tracing::warn!(count, "put back revocations that tokens-revoked had lost")
+                    tracing::warn!(count, "put back revocations that tokens-revoked had lost");
                 }
                 Err(error) => last.failure = Some(format!("{LOST}: {error}")),
             }
