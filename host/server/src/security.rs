@@ -59,7 +59,7 @@ impl HostAlarm {
     async fn report(&mut self, service: Option<&Service>, fault: Option<String>) {
         if let Some(service) = service
             && self.reported.as_ref() != Some(&fault)
-            && service.report_file(self.alarm, fault.clone()).await
+            && service.report_fault(self.alarm, fault.clone()).await
         {
             self.reported = Some(fault);
         }

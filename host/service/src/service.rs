@@ -203,11 +203,11 @@ impl Service {
         self.0.handle.alarms().report_put_wait(millis);
     }
 
-    /// Raises `alarm`, which concerns a file such as the tokens file, or clears it if `fault` is
-    /// `None`. Returns whether the queue manager received the report.
-    pub async fn report_file(&self, alarm: Alarm, fault: Option<String>) -> bool {
+    /// Raises `alarm` for a fault of the host, such as an unreadable tokens file, or clears it if
+    /// `fault` is `None`. Returns whether the queue manager received the report.
+    pub async fn report_fault(&self, alarm: Alarm, fault: Option<String>) -> bool {
         let alarms = self.0.handle.alarms();
-        alarms.report_file(alarm, fault).await.is_ok()
+        alarms.report_fault(alarm, fault).await.is_ok()
     }
 
     /// Writes an audit entry whenever a file in the plugins directory changes a plugin. Runs until

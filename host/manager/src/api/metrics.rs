@@ -82,13 +82,13 @@ impl Alarms<'_> {
         (shared.channels.late.suspension).note_wait(millis, shared.now());
     }
 
-    /// Raises `alarm`, which concerns a file such as the tokens file, with `fault` as its reason.
-    /// Clears the alarm if `fault` is `None`.
+    /// Raises `alarm` with `fault` as its reason, or clears it if `fault` is `None`. This is for
+    /// faults that are detected outside the queue manager, such as an unreadable tokens file.
     ///
     /// # Errors
     /// Fails only if the manager has stopped.
-    pub async fn report_file(self, alarm: Alarm, fault: Option<String>) -> Result<(), ApiError> {
-        self.ask(|answer| Command::FileFault(alarm, fault, answer))
+    pub async fn report_fault(self, alarm: Alarm, fault: Option<String>) -> Result<(), ApiError> {
+        self.ask(|answer| Command::HostFault(alarm, fault, answer))
             .await
     }
 

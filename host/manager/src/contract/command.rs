@@ -91,9 +91,9 @@ pub enum Command {
     Plugin(Box<PluginUpdate>, Answer<Result<(), PluginRefusal>>),
     /// Reports that the first scan of the plugins directory has finished.
     PluginsRead(Answer<()>),
-    /// Raises or clears an alarm about an external file, such as the tokens file or the audit log.
-    /// The string describes the problem, and `None` clears the alarm.
-    FileFault(oncue_core::alarm::Alarm, Option<String>, Answer<()>),
+    /// Raises or clears an alarm for a fault that is detected outside the queue manager, such as an
+    /// unreadable tokens file. The string describes the problem, and `None` clears the alarm.
+    HostFault(oncue_core::alarm::Alarm, Option<String>, Answer<()>),
     /// Lists the queues that match a filter.
     Queues(QueueFilter, Answer<QueuePage>),
     Queue(QueueName, Answer<Result<QueueView, ApiError>>),
@@ -170,7 +170,7 @@ impl Command {
                 | Self::Circuit(..)
                 | Self::Plugin(..)
                 | Self::PluginsRead(..)
-                | Self::FileFault(..)
+                | Self::HostFault(..)
         )
     }
 }
