@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use oncue_core::code::Code;
 use serde::Deserialize;
 
-use super::{Audit, Entry, new_entry};
+use super::{Audit, Entry, line_of, new_entry};
 
 /// The subdirectory of the audit directory that holds a marker file for each audited change in
 /// progress. After a crash, these files show which changes still need an audit entry.
@@ -26,11 +26,15 @@ static NEXT: AtomicU64 = AtomicU64::new(0);
 /// A guard for the marker file which records that an audited operation is running. Dropping the
 /// guard deletes the file, so write the operation's audit entry first.
 #[derive(Debug)]
-pub struct InProgress(Box<Path>);
+pub struct InProgress {
+    audit: Audit,
+    number: u64,
+}
 
 impl Drop for InProgress {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
+        let path = self.audit.marker_path(self.number);
+        self.audit.0.writer.run(0, || drop(fs::remove_file(path)));
     }
 }
 
@@ -53,18 +57,24 @@ impl Audit {
     /// The operation goes ahead even if the file cannot be written, because a full disk must not
     /// stop an operator from clearing a queue.
     pub fn begin(&self, entry: &Entry) -> InProgress {
-        let directory = self.0.directory.join(DIRECTORY);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = directory.join(format!("{number:020}"));
-        // The write reports a missing directory, and a missing parent must not be created.
-        let _ = fs::create_dir(&directory);
-        if let Err(error) = write(&path, entry) {
-            tracing::debug!(
-                "cannot record the start of a change for the audit log ({error}). If the host is \
-                 killed before the change completes, the change will have no audit entry"
-            );
+        let (path, line) = (self.marker_path(number), line_of(entry));
+        self.0.writer.run(line.len(), move || {
+            if let Err(error) = write(&path, &line) {
+                tracing::debug!(
+                    "cannot record the start of a change for the audit log ({error}). If the host \
+                     is killed before the change completes, the change will have no audit entry"
+                );
+            }
+        });
+        InProgress {
+            audit: self.clone(),
+            number,
         }
-        InProgress(path.into_boxed_path())
+    }
+
+    fn marker_path(&self, number: u64) -> PathBuf {
+        self.0.directory.join(format!("{DIRECTORY}/{number:020}"))
     }
 
     /// Writes an audit entry for each operation that was still running when the host last stopped.
@@ -85,18 +95,21 @@ impl Audit {
                 entry.address = started.address;
                 entry.message = started.message;
                 self.note(&entry);
+                self.0.writer.flush();
             }
             let _ = fs::remove_file(&path);
         }
     }
 }
 
-fn write(path: &Path, entry: &Entry) -> io::Result<()> {
+fn write(path: &Path, line: &[u8]) -> io::Result<()> {
+    // The write reports a missing directory, and a missing parent must not be created.
+    let _ = path.parent().map(fs::create_dir);
     let mut file = File::options()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(0o600)
         .open(path)?;
-    file.write_all(&serde_json::to_vec(entry)?)
+    file.write_all(line)
 }

@@ -3,9 +3,10 @@
 //! are dropped.
 //!
 //! The log contains names, but never message bodies, tokens or secrets. Puts and gets are not
-//! logged, because each message records who put it. An entry is written before the response.
-//! The response to a change also waits for [`Audit::sync`], so its entry survives a power failure.
-//! Other entries are synced by the next call to [`Audit::maintain`].
+//! logged, because each message records who put it. An entry is written before the response,
+//! unless the disk is slow (see [`writer`]). The response to a change also waits for
+//! [`Audit::sync`], so its entry survives a power failure. Other entries are synced by the next
+//! call to [`Audit::maintain`].
 
 mod backward;
 mod checkpoint;
@@ -13,11 +14,13 @@ mod in_progress;
 mod inventory;
 mod read;
 mod retention;
+mod writer;
 
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -27,6 +30,7 @@ use oncue_manager::{Clock as _, SystemClock};
 pub use in_progress::InProgress;
 use inventory::Inventory;
 pub use read::{AuditEntries, AuditFilter, AuditQuery, Cursor, MAX_ENTRIES, read};
+use writer::Writer;
 
 /// The name of the audit log's directory within the data directory.
 pub const DIRECTORY: &str = "audit";
@@ -61,6 +65,12 @@ pub fn new_entry(action: &str, object: &str, result: &str) -> Entry {
     }
 }
 
+fn line_of(entry: &Entry) -> Vec<u8> {
+    let mut line = serde_json::to_vec(entry).expect("texts and numbers can be written");
+    line.push(b'\n');
+    line
+}
+
 fn host_entry(action: &str, object: &str) -> Entry {
     new_entry(action, object, DONE).by(Some(crate::identity::HOST), None)
 }
@@ -82,6 +92,10 @@ struct AuditInner {
     syncing: Mutex<()>,
     /// The time at which the running sync began, if there is one.
     sync_began: Mutex<Option<Instant>>,
+    writer: Writer,
+    /// The number of entries that were dropped because too many were waiting for the disk, and that
+    /// [`Open::missed`] does not include yet.
+    dropped: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -172,6 +186,8 @@ impl Audit {
             open: Mutex::new(open),
             syncing: Mutex::new(()),
             sync_began: Mutex::new(None),
+            writer: Writer::start()?,
+            dropped: AtomicU64::new(0),
         })))
     }
 
@@ -213,9 +229,16 @@ impl Audit {
     /// Writes an audit entry. A failed write does not fail the audited operation. The first failure
     /// is logged, and the audit log records the number of missed entries when it works again.
     pub fn note(&self, entry: &Entry) {
+        let (audit, line) = (self.clone(), line_of(entry));
+        if !self.0.writer.run(line.len(), move || audit.append(&line)) {
+            self.0.dropped.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn append(&self, line: &[u8]) {
         let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
         let missed = self.write_missed(&mut open);
-        let written = self.write(&mut open, entry);
+        let written = self.write(&mut open, line);
         open.missed = missed + u64::from(written.is_err());
         let Err(error) = written else {
             return;
@@ -232,10 +255,10 @@ impl Audit {
     /// Writes an `entries-missed` audit entry with the number of earlier entries that could not be
     /// written, if there are any. Returns that number if this write fails too, and otherwise 0.
     fn write_missed(&self, open: &mut Open) -> u64 {
-        let missed = open.missed;
+        let missed = open.missed + self.0.dropped.swap(0, Ordering::Relaxed);
         if missed > 0 {
             let gap = host_entry("entries-missed", &missed.to_string());
-            let written = self.write(open, &gap);
+            let written = self.write(open, &line_of(&gap));
             open.missed = if written.is_ok() { 0 } else { missed };
             if let Err(error) = written {
                 open.fault = Some(error);
@@ -244,10 +267,14 @@ impl Audit {
         open.missed
     }
 
-    /// Returns whether [`Self::maintain`] has anything to do or to report.
+    /// Returns whether [`Self::maintain`] may have anything to do or to report. Does not block.
     pub fn needs_maintenance(&self) -> bool {
-        let open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.has_unsynced_entries || open.fault.is_some()
+        let Ok(open) = self.0.open.try_lock() else {
+            return true;
+        };
+        open.has_unsynced_entries
+            || open.fault.is_some()
+            || self.0.dropped.load(Ordering::Relaxed) > 0
     }
 
     /// Performs the audit log's periodic maintenance. Adds entries that report earlier write
@@ -271,9 +298,7 @@ impl Audit {
         ))
     }
 
-    fn write(&self, open: &mut Open, entry: &Entry) -> io::Result<()> {
-        let mut line = serde_json::to_vec(entry).expect("texts and numbers can be written");
-        line.push(b'\n');
+    fn write(&self, open: &mut Open, line: &[u8]) -> io::Result<()> {
         let path = path_of(&self.0.directory, 0);
         if open.is_displaced(&path) {
             *open = reopen(&self.0.directory, &path)?;
@@ -298,7 +323,7 @@ impl Audit {
             }
         }
         open.end_partial_line()?;
-        open.file.write_all(&line)?;
+        open.file.write_all(line)?;
         open.has_unsynced_entries = true;
         open.length += length;
         Ok(())
@@ -310,6 +335,7 @@ impl Audit {
     /// # Errors
     /// Fails if the file or its directory cannot be synced.
     pub fn sync(&self) -> io::Result<()> {
+        self.0.writer.flush();
         let syncing = &self.0.syncing;
         let _syncing = syncing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
@@ -340,14 +366,19 @@ impl Audit {
         (self.0.sync_began.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns an alarm message if a sync has been running for longer than [`SYNC_TIMEOUT`].
-    /// Further calls of [`Self::sync`] would then block too.
+    /// Returns an alarm message if a write or a sync has been running for longer than
+    /// [`SYNC_TIMEOUT`]. Further calls of [`Self::sync`] would then block too.
     pub fn hang(&self) -> Option<String> {
-        self.sync_began()
-            .filter(|it| it.elapsed() >= SYNC_TIMEOUT)?;
+        let what = if self.0.writer.busy_for() >= SYNC_TIMEOUT {
+            "written"
+        } else {
+            self.sync_began()
+                .filter(|it| it.elapsed() >= SYNC_TIMEOUT)?;
+            "synced"
+        };
         let directory = self.0.directory.display();
         Some(format!(
-            "the audit log in \"{directory}\" cannot be synced: the disk does not respond"
+            "the audit log in \"{directory}\" cannot be {what}: the disk does not respond"
         ))
     }
 
@@ -447,5 +478,7 @@ fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
     open(&current)
 }
 
+#[cfg(test)]
+mod hang_tests;
 #[cfg(test)]
 mod tests;

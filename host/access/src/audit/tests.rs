@@ -497,16 +497,3 @@ fn a_failing_rotation_is_reported_before_entries_are_missed() {
     let page = read(audit.directory(), &query(9)).expect("readable");
     assert_eq!(objects(&page), ["q-1", "q-2", "1"]);
 }
-
-#[test]
-fn only_a_sync_that_outlasts_its_timeout_is_a_hang() {
-    let data = tempfile::tempdir().expect("a directory");
-    let audit = Audit::open(data.path()).expect("opened");
-    *audit.sync_began() = Some(Instant::now());
-    assert_eq!(audit.hang(), None);
-    *audit.sync_began() = Instant::now().checked_sub(SYNC_TIMEOUT);
-    assert!(audit.hang().is_some());
-    audit.note_host("started", "");
-    audit.sync().expect("synced");
-    assert_eq!(audit.hang(), None);
-}

@@ -1,0 +1,60 @@
+//! A disk that hangs blocks no caller, raises an alarm and loses no entry silently.
+
+use super::writer::MAX_WAITING_BYTES;
+use super::*;
+
+fn entries(audit: &Audit) -> Vec<serde_json::Value> {
+    let text = std::fs::read_to_string(audit.directory().join(FILE)).expect("readable");
+    let parse = |line| serde_json::from_str(line).expect("an entry");
+    text.lines().map(parse).collect()
+}
+
+#[test]
+fn entries_wait_in_order_while_a_write_hangs() {
+    let data = tempfile::tempdir().expect("a directory");
+    let audit = Audit::open(data.path()).expect("opened");
+    let release = audit.0.writer.hang();
+    let in_progress = audit.begin(&host_entry("queue-clear", "first"));
+    audit.note_host("queue-clear", "first");
+    drop(in_progress);
+    audit.note_host("queue-clear", "second");
+    assert!(entries(&audit).is_empty());
+    assert_eq!(audit.hang(), None);
+    audit.0.writer.backdate(SYNC_TIMEOUT);
+    assert!(audit.hang().expect("an alarm").contains("written"));
+
+    drop(release);
+    audit.sync().expect("synced");
+    assert_eq!(audit.hang(), None);
+    let reopened = Audit::open(data.path()).expect("opened");
+    let objects = Vec::from_iter(entries(&reopened).iter().map(|it| it["object"].clone()));
+    assert_eq!(objects, ["first", "second"]);
+}
+
+#[test]
+fn entries_beyond_the_memory_limit_are_counted() {
+    let data = tempfile::tempdir().expect("a directory");
+    let audit = Audit::open(data.path()).expect("opened");
+    let release = audit.0.writer.hang();
+    let (object, count) = ("x".repeat(MAX_OBJECT), MAX_WAITING_BYTES / MAX_OBJECT);
+    (0..count).for_each(|_| audit.note_host("queue-clear", &object));
+    drop(release);
+    assert_eq!(audit.maintain(), None);
+    let (gaps, written): (Vec<_>, Vec<_>) =
+        (entries(&audit).into_iter()).partition(|it| it["action"] == "entries-missed");
+    assert_eq!(gaps.len(), 1);
+    assert_eq!(gaps[0]["object"], (count - written.len()).to_string());
+}
+
+#[test]
+fn only_a_sync_that_outlasts_its_timeout_is_a_hang() {
+    let data = tempfile::tempdir().expect("a directory");
+    let audit = Audit::open(data.path()).expect("opened");
+    *audit.sync_began() = Some(Instant::now());
+    assert_eq!(audit.hang(), None);
+    *audit.sync_began() = Instant::now().checked_sub(SYNC_TIMEOUT);
+    assert!(audit.hang().is_some());
+    audit.note_host("started", "");
+    audit.sync().expect("synced");
+    assert_eq!(audit.hang(), None);
+}
