@@ -204,13 +204,16 @@ impl Channel {
         if self.has_waiting_acks {
             self.submit_acks();
         }
-        if let Some(wait) = publish.wait {
+        let wait = publish.wait;
+        if let Some(wait) = wait {
             self.publishing.note_wait(wait);
         }
         let reply_queue = self.consuming.reply_queue();
         let (message, receipt) = content::accept(&self.context.client, publish, reply_queue)?;
         match &mut self.transaction {
-            Some(transaction) => transaction.add(&self.context, message, receipt),
+            Some(transaction) => {
+                transaction.add(&self.context, message, receipt, wait.unwrap_or_default())
+            }
             None => self.publishing.push(message, receipt),
         }
     }

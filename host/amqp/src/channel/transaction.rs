@@ -1,6 +1,8 @@
 //! Collects the publishes of a transaction. Its acknowledgements are staged by the channel's
 //! receiver, and both are committed in one unit of work.
 
+use std::time::Duration;
+
 use oncue_access::quota::Share;
 use oncue_manager::contract::routing::{Publish, Published, Routed};
 
@@ -36,12 +38,19 @@ impl Transaction {
         }
     }
 
-    /// Routes a message with the current bindings, and adds it to the transaction.
-    pub(super) fn add(&mut self, context: &Context, message: Publish, receipt: Receipt) -> Result {
+    /// Routes a message with the current bindings, and adds it to the transaction. `wait` is how
+    /// long the message may have waited for the host to read it.
+    pub(super) fn add(
+        &mut self,
+        context: &Context,
+        message: Publish,
+        receipt: Receipt,
+        wait: Duration,
+    ) -> Result {
         let session = &context.client.session;
         let exchange = message.exchange.clone();
         let subject = Subject::Exchange(exchange.as_str());
-        let staged = session.exchanges().stage(message);
+        let staged = session.exchanges().stage(message, wait);
         let routed = staged.map_err(|error| context.refuse(subject, &error))?;
         let (size, limit) = (
             receipt.size + routed.destination_bytes() + MESSAGE_OVERHEAD,

@@ -1,12 +1,14 @@
 //! Changes and inspects exchanges and bindings, and publishes messages in one unit of work.
 
 use std::ops::Bound;
+use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::exchange::{
     Binding, Creator, Destination, ExchangeName, Hop, MessageHeaders, Plan, RoutingError,
 };
 use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
 use oncue_store::CommitError;
 
@@ -225,6 +227,13 @@ impl Exchanges<'_> {
         pinned.map_err(|error| self.refusal(error))
     }
 
+    /// Records that a message in a transaction may already have waited for `wait`, and now waits
+    /// for its commit. The commit raises `keys-unchecked` if the message's key may have expired.
+    pub fn note_wait(self, routed: &mut Routed, wait: Duration) {
+        let wait = wait.as_secs().saturating_mul(1_000);
+        routed.waiting_since = Some(Timestamp(self.shared.now().0.saturating_sub(wait)));
+    }
+
     /// Raises an alarm if an unroutable message was lost because its alternate exchange is missing
     /// or leads to no queue.
     ///
@@ -300,8 +309,11 @@ impl Exchanges<'_> {
                 letter.header.id = self.shared.store.next_id();
                 unit.puts.push(letter.clone());
             }
+            let since = all.iter().filter_map(|it| it.waiting_since).min();
+            let late = since.and_then(|it| self.shared.late_transaction(it, &unit));
             match copies.commit(self.handle, unit).await {
                 Ok(repeated) => {
+                    self.shared.report_committed(late);
                     let results = all.into_iter().zip(verdicts);
                     return Ok(results
                         .map(|(it, v)| self.handle.published(it, v, repeated))

@@ -318,10 +318,7 @@ impl Publisher {
         match result {
             Ok(receipt) => {
                 copies.committed(&self.handle, &receipt);
-                let shared = &self.handle.shared;
-                if let Some(write) = late.and_then(|it| shared.report_late_puts(&it)) {
-                    shared.store_late_arrivals(write);
-                }
+                self.handle.shared.report_committed(late);
                 self.unit_limit = (self.unit_limit * 2).min(UNIT_MESSAGES);
                 self.resolve(entries, |_, verdict| State::Done(Ok(verdict)));
             }

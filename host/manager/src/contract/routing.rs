@@ -10,6 +10,7 @@ use oncue_core::exchange::{
     Binding, Destination, ExchangeDefinition, ExchangeName, ExchangeNameError, RoutingError,
 };
 use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::declared::Loss;
@@ -77,6 +78,9 @@ pub struct Routed {
     /// A transaction does not route the message again, so its commit fails if one of these queues
     /// has been deleted.
     pub(crate) required_queues: Option<u16>,
+    /// For a publish in a transaction, the earliest time at which the client may have sent it. Its
+    /// idempotency key can expire between then and the commit.
+    pub(crate) waiting_since: Option<Timestamp>,
 }
 
 impl Routed {

@@ -118,6 +118,7 @@ impl ManagerState {
             has_alternate,
             has_copy_keys: !copy_keys.is_empty(),
             required_queues: None,
+            waiting_since: None,
         };
         self.limit_fan_out(&mut routed)?;
         Ok(routed)

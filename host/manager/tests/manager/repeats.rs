@@ -257,6 +257,25 @@ fn a_publish_that_waited_in_its_socket_raises_an_alarm() {
 }
 
 #[test]
+fn a_retry_that_waited_for_its_transaction_raises_an_alarm() {
+    for (in_socket, in_transaction, is_raised) in [(0, 4, false), (0, 11, true), (4, 7, true)] {
+        let mut rig = suspended_after(publish_keyed, 0);
+        let mut retry = message("amq.topic", "a", "body");
+        retry.options.idempotency_key = Some("k".to_owned());
+        let pass = |rig: &mut Rig, minutes| (0..minutes * 15).for_each(|_| rig.advance(4_000));
+        pass(&mut rig, in_socket);
+        let mut routed = rig.handle.exchanges().route(retry).unwrap();
+        let wait = std::time::Duration::from_mins(in_socket);
+        rig.handle.exchanges().note_wait(&mut routed, wait);
+        pass(&mut rig, in_transaction);
+        let mut receiver = crate::subscriptions::open(&mut rig);
+        rig.ask(receiver.commit_routed(vec![routed], None)).unwrap();
+        assert_eq!(rig.depth("q"), 1 + u64::from(is_raised));
+        assert_eq!(reports_unchecked_keys(&mut rig), is_raised);
+    }
+}
+
+#[test]
 fn a_retry_that_waited_at_a_suspended_forwarder_raises_an_alarm() {
     for (minutes, is_raised) in [(4, false), (11, true)] {
         let mut rig = suspended_after(put_keyed, minutes);

@@ -37,13 +37,14 @@ impl Exchanges<'_> {
 
     /// Checks permissions for a publish inside a transaction, and finds its destination queues. The
     /// message is not published until the transaction commits. A denial is written to the audit
-    /// log.
-    pub fn stage(self, publish: Publish) -> Result<Routed> {
+    /// log. `wait` is how long the message may have waited for the host to read it.
+    pub fn stage(self, publish: Publish, wait: std::time::Duration) -> Result<Routed> {
         // Only the commit checks the idempotency key, so that a mismatch is counted once.
         let admitted = self.route_publish(publish, Session::audit_publish);
         let mut routed = admitted.map_err(|error| self.redact(error))?;
         let pinned = self.handle().exchanges().pin_destinations(&mut routed);
         pinned.map_err(|error| self.redact(error))?;
+        self.handle().exchanges().note_wait(&mut routed, wait);
         Ok(routed)
     }
 

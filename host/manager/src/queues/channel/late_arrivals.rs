@@ -1,8 +1,9 @@
 //! Reports the messages that arrive too late to check their idempotency keys, for the alarm
 //! `keys-unchecked`.
 //!
-//! Such a message has waited for a channel, a failover or a full store, or in a socket while this
-//! host was suspended. It may repeat a put whose key has since expired.
+//! Such a message has waited for a channel, a failover, a full store or the commit of its
+//! transaction, or in a socket while this host was suspended. It may repeat a put whose key has
+//! since expired.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -168,9 +169,9 @@ impl LateArrivals {
         self.queues.alarms(now, |queue| {
             format!(
                 "queue \"{queue}\" may have received duplicates. Messages waited for a channel, \
-                 or may have waited for the store, a rate limit or a suspended host, for more than \
-                 half of the queue's current or former idempotency-window, so the keys of earlier \
-                 puts may have expired"
+                 or may have waited for the store, a rate limit, a transaction or a suspended \
+                 host, for more than half of the queue's current or former idempotency-window, so \
+                 the keys of earlier puts may have expired"
             )
         })
     }
@@ -205,9 +206,23 @@ impl ManagerState {
         }
     }
 
+    /// Returns the puts in a transaction's `unit` whose keys may have expired, if the transaction
+    /// has been open for long. `since` is the time of its first publish.
+    pub(crate) fn late_transaction(&self, since: Timestamp, unit: &Unit) -> Option<LatePuts> {
+        (self.now().since(since) > MAX_TURN_GAP).then(|| self.late_puts(since, unit))
+    }
+
+    /// Logs the `late` puts, which have been committed, and raises their alarms.
+    #[inline]
+    pub(crate) fn report_committed(&self, late: Option<LatePuts>) {
+        if let Some(write) = late.and_then(|it| self.report_late_puts(&it)) {
+            self.store_late_arrivals(write);
+        }
+    }
+
     /// Commits the `write` that stores the alarms. If that fails, they still last until the host
     /// stops.
-    pub(crate) fn store_late_arrivals(&self, write: StateWrite) {
+    fn store_late_arrivals(&self, write: StateWrite) {
         drop(self.store.commit(Unit {
             writes: vec![write],
             ..Unit::default()
@@ -233,7 +248,7 @@ impl ManagerState {
 
     /// Logs the `late` puts and raises their alarms. Returns the write that stores the alarms.
     #[cold]
-    pub(crate) fn report_late_puts(&self, late: &LatePuts) -> Option<StateWrite> {
+    fn report_late_puts(&self, late: &LatePuts) -> Option<StateWrite> {
         for (queue, ids) in late {
             tracing::warn!(%queue, ?ids,
                 "accepting messages whose idempotency keys may have expired while they waited for \
