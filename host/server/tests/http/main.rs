@@ -47,6 +47,7 @@ mod property_headers;
 mod repairs;
 mod repeated_imports;
 mod resend_keys;
+mod routing_keys;
 mod schedules;
 mod schema;
 mod search;
