@@ -89,6 +89,9 @@ fn run_host(
             log.follow(settings(), known.audit.as_ref());
         };
         let done = serve(config, &home, host, listeners, security, signals, &reload).await;
+        if let Some(audit) = &known.audit {
+            audit.close();
+        }
         // Export the spans of the last tasks too, unless the exit was forced.
         if let (Some(sending), Ok(())) = (sending, &done) {
             sending.finish().await;

@@ -426,14 +426,14 @@ impl Session {
     pub fn sync_audit(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let audit = self.config().audit.clone();
         Box::pin(async move {
-            // Each further sync on a hung disk would occupy another thread.
+            // A disk that is known to hang would only delay the response.
             let Some(audit) = audit.filter(|it| it.hang().is_none()) else {
                 return;
             };
-            let synced = run_blocking(move || audit.sync());
+            let synced = audit.wait_for_sync();
             match tokio::time::timeout(oncue_access::audit::SYNC_TIMEOUT, synced).await {
-                Ok(Ok(Err(error))) => tracing::error!("the audit log cannot be synced: {error}"),
-                Ok(_) => {}
+                Ok(Err(error)) => tracing::error!("the audit log cannot be synced: {error}"),
+                Ok(Ok(())) => {}
                 Err(_) => tracing::error!("the audit log cannot be synced: the disk hangs"),
             }
         })

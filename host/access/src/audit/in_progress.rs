@@ -9,6 +9,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use oncue_core::code::Code;
 use serde::Deserialize;
@@ -95,7 +96,7 @@ impl Audit {
                 entry.address = started.address;
                 entry.message = started.message;
                 self.note(&entry);
-                self.0.writer.flush();
+                self.0.writer.flush(Duration::MAX);
             }
             let _ = fs::remove_file(&path);
         }

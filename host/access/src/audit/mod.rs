@@ -51,6 +51,9 @@ pub const MAX_OBJECT: usize = 300;
 /// How long a request waits for its audit entry to be synced.
 pub const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long a reader or a stopping host waits for delayed entries.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The `result` of an audit entry for an operation that succeeded.
 pub const DONE: &str = "done";
 
@@ -92,6 +95,8 @@ struct AuditInner {
     syncing: Mutex<()>,
     /// The time at which the running sync began, if there is one.
     sync_began: Mutex<Option<Instant>>,
+    /// Lets one request at a time occupy a thread with a sync.
+    request_sync: Arc<tokio::sync::Mutex<()>>,
     writer: Writer,
     /// The number of entries that were dropped because too many were waiting for the disk, and that
     /// [`Open::missed`] does not include yet.
@@ -186,6 +191,7 @@ impl Audit {
             open: Mutex::new(open),
             syncing: Mutex::new(()),
             sync_began: Mutex::new(None),
+            request_sync: Arc::default(),
             writer: Writer::start()?,
             dropped: AtomicU64::new(0),
         })))
@@ -335,7 +341,7 @@ impl Audit {
     /// # Errors
     /// Fails if the file or its directory cannot be synced.
     pub fn sync(&self) -> io::Result<()> {
-        self.0.writer.flush();
+        self.0.writer.flush(Duration::MAX);
         let syncing = &self.0.syncing;
         let _syncing = syncing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
@@ -362,11 +368,43 @@ impl Audit {
         synced
     }
 
+    /// Runs [`Self::sync`] on a blocking thread. Concurrent callers wait without a thread, so a
+    /// disk that hangs cannot exhaust the pool.
+    ///
+    /// # Errors
+    /// Fails like [`Self::sync`].
+    pub async fn wait_for_sync(self) -> io::Result<()> {
+        let turn = Arc::clone(&self.0.request_sync).lock_owned().await;
+        let sync = move || {
+            let _turn = turn;
+            self.sync()
+        };
+        tokio::task::spawn_blocking(sync).await?
+    }
+
+    /// Waits briefly for the entries that a slow disk has delayed. Returns whether all of them have
+    /// been written.
+    pub fn flush(&self) -> bool {
+        self.0.writer.flush(FLUSH_TIMEOUT)
+    }
+
+    /// Calls [`Self::flush`] before the process exits, and logs an error if entries will be lost.
+    pub fn close(&self) {
+        if !self.flush() {
+            tracing::error!(
+                "the audit log in \"{directory}\" is incomplete, because its disk has not written \
+                 the entries of the last {seconds} s",
+                directory = self.0.directory.display(),
+                seconds = self.0.writer.busy_for().as_secs()
+            );
+        }
+    }
+
     fn sync_began(&self) -> MutexGuard<'_, Option<Instant>> {
         (self.0.sync_began.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns an alarm message if a write or a sync has been running for longer than
+    /// Returns an alarm message if a write or a sync has been waiting for longer than
     /// [`SYNC_TIMEOUT`]. Further calls of [`Self::sync`] would then block too.
     pub fn hang(&self) -> Option<String> {
         let what = if self.0.writer.busy_for() >= SYNC_TIMEOUT {
@@ -378,7 +416,7 @@ impl Audit {
         };
         let directory = self.0.directory.display();
         Some(format!(
-            "the audit log in \"{directory}\" cannot be {what}: the disk does not respond"
+            "the audit log in \"{directory}\" cannot be {what}: the disk hangs or is too slow"
         ))
     }
 

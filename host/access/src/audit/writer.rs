@@ -11,6 +11,10 @@ use std::time::{Duration, Instant};
 /// read each entry back at once, so they wait longer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 20 } else { 1 });
 
+/// The time after which a write counts as slow. Callers then do not wait until a write is fast
+/// again.
+const SLOW_WRITE: Duration = Duration::from_millis(if cfg!(test) { 20_000 } else { 250 });
+
 /// The limit on the memory of the writes that wait for the disk, in bytes.
 pub(super) const MAX_WAITING_BYTES: usize = 4 << 20;
 
@@ -19,6 +23,7 @@ const OVERHEAD_BYTES: usize = 256;
 
 struct Job {
     bytes: usize,
+    submitted: Instant,
     work: Box<dyn FnOnce() + Send>,
     /// Dropped when the work has ended, which wakes the caller.
     done: mpsc::Sender<()>,
@@ -27,8 +32,10 @@ struct Job {
 #[derive(Debug, Default)]
 struct Progress {
     waiting_bytes: usize,
-    /// The time at which the running write began, if there is one.
+    /// The time at which the running write was submitted, if there is one.
     began: Option<Instant>,
+    /// Whether the last write was slow, including its wait for earlier writes.
+    is_slow: bool,
 }
 
 /// A handle to the writer thread. The thread ends after the handle is dropped.
@@ -49,20 +56,21 @@ impl Writer {
         let shared = Arc::clone(&progress);
         let thread = std::thread::Builder::new().name("oncue-audit".to_owned());
         thread.spawn(move || {
-            for Job { bytes, work, done } in queue {
-                lock(&shared).began = Some(Instant::now());
-                work();
+            for job in queue {
+                lock(&shared).began = Some(job.submitted);
+                (job.work)();
                 let mut progress = lock(&shared);
-                progress.waiting_bytes -= bytes;
+                progress.waiting_bytes -= job.bytes;
                 progress.began = None;
-                drop(done);
+                progress.is_slow = job.submitted.elapsed() >= SLOW_WRITE;
+                drop(job.done);
             }
         })?;
         Ok(Self { jobs, progress })
     }
 
     /// Runs `work`, which holds `bytes` of data, after all earlier writes. Waits for it for up to
-    /// [`WRITE_TIMEOUT`], and not at all if an earlier write has already taken that long.
+    /// [`WRITE_TIMEOUT`], and not at all while the disk is slow.
     ///
     /// Returns `false` without running `work` if too many writes are waiting.
     pub(super) fn run(&self, bytes: usize, work: impl FnOnce() + Send + 'static) -> bool {
@@ -72,27 +80,37 @@ impl Writer {
             return false;
         }
         progress.waiting_bytes += bytes;
+        let is_slow = progress.is_slow;
         drop(progress);
         let done = self.submit(bytes, Box::new(work));
-        let _ = done.recv_timeout(WRITE_TIMEOUT.saturating_sub(self.busy_for()));
+        if !is_slow && self.busy_for() < SLOW_WRITE {
+            let _ = done.recv_timeout(WRITE_TIMEOUT);
+        }
         true
     }
 
-    /// Blocks until all earlier writes have ended.
-    pub(super) fn flush(&self) {
-        if lock(&self.progress).waiting_bytes > 0 {
-            let _ = self.submit(0, Box::new(|| {})).recv();
+    /// Blocks until all earlier writes have ended. Returns `false` if `timeout` passes first.
+    pub(super) fn flush(&self, timeout: Duration) -> bool {
+        let is_idle = lock(&self.progress).waiting_bytes == 0;
+        is_idle || {
+            let done = self.submit(0, Box::new(|| {}));
+            done.recv_timeout(timeout) != Err(mpsc::RecvTimeoutError::Timeout)
         }
     }
 
     fn submit(&self, bytes: usize, work: Box<dyn FnOnce() + Send>) -> mpsc::Receiver<()> {
         let (done, waiting) = mpsc::channel();
         // The thread outlives the handle, because a panic on it ends the process.
-        let _ = self.jobs.send(Job { bytes, work, done });
+        let _ = self.jobs.send(Job {
+            bytes,
+            submitted: Instant::now(),
+            work,
+            done,
+        });
         waiting
     }
 
-    /// Returns how long the running write has taken so far, or zero if none is running.
+    /// Returns how long the oldest unfinished write has waited, or zero if there is none.
     pub(super) fn busy_for(&self) -> Duration {
         let began = lock(&self.progress).began;
         began.map_or(Duration::ZERO, |it| it.elapsed())

@@ -129,8 +129,8 @@ alarms! {
          automatically";
     /// The audit log cannot be written, rotated or synced.
     AuditFailing = "audit-failing",
-        "make room on the disk, or fix the owner, permissions or attributes of the files in the \
-         audit directory; the host retries automatically";
+        "check that the disk responds and has room, and check the owner, permissions and \
+         attributes of the files in the audit directory; the host retries automatically";
     /// The wall clock was set within the last hour.
     ClockStepped = "clock-stepped",
         "check that the clock is right, and let a time service adjust it gradually; this alarm \

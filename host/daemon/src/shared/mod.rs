@@ -99,10 +99,14 @@ pub(super) fn run(
             host.security.reload();
             log.follow(read_settings(), host.security.audit.as_ref());
         };
-        tokio::select! {
-            served = host.serve(follower, listeners, starts_paused) => served?,
-            failure = host.handle_signals(signals, &reload) => return Err(failure),
+        let served = tokio::select! {
+            served = host.serve(follower, listeners, starts_paused) => served,
+            failure = host.handle_signals(signals, &reload) => Err(failure),
+        };
+        if let Some(audit) = &host.security.audit {
+            audit.close();
         }
+        served?;
         if let Some(sending) = sending {
             sending.finish().await;
         }

@@ -227,7 +227,11 @@ impl Host<'_> {
         let Some(log) = self.config().audit.clone() else {
             return Ok(None);
         };
-        let read = run_blocking(move || audit::read(log.directory(), &query)).await?;
+        let read = run_blocking(move || {
+            log.flush();
+            audit::read(log.directory(), &query)
+        })
+        .await?;
         read.map(Some).map_err(|error| {
             tracing::error!("the audit log cannot be read: {error}");
             internal()
