@@ -299,6 +299,7 @@ impl Session {
         subscribers: &[Pattern],
     ) -> Result<()> {
         self.check_definition(name, definition)?;
+        self.check_removals(name, definition, subscribers)?;
         self.check_exchange_change(name).or_else(|error| {
             // Repeating the current definition moves no message.
             let change =
@@ -313,6 +314,30 @@ impl Session {
             true => Ok(()),
             false => self.require_on_exchange(ExchangeRight::Subscribe, name),
         }
+    }
+
+    /// Checks the rights to remove the alternate exchange or any subscribers of an existing
+    /// exchange. Either stops a flow of messages, as the removal of a binding does.
+    fn check_removals(
+        &self,
+        name: &ExchangeName,
+        definition: &ExchangeDefinition,
+        subscribers: &[Pattern],
+    ) -> Result<()> {
+        let Ok(old) = self.handle().exchanges().get(name) else {
+            return Ok(());
+        };
+        let is_kept = |old: &String| subscribers.iter().any(|it| it.to_string() == *old);
+        if !old.subscribers.iter().all(is_kept) {
+            self.require_on_exchange(ExchangeRight::Subscribe, name)?;
+        }
+        if let Some(alternate) = &old.alternate
+            && definition.alternate.as_ref() != Some(alternate)
+        {
+            self.require_on_exchange(ExchangeRight::Subscribe, name)?;
+            self.require_on_exchange(ExchangeRight::Publish, alternate)?;
+        }
+        Ok(())
     }
 
     /// Checks the caller's rights to create an exchange. Setting an alternate exchange also needs
