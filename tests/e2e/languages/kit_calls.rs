@@ -5,22 +5,29 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::project::Project;
 use crate::shared::database::Database;
 
-/// Checks a handler that was built from `tests/fixtures/kits`.
-pub(super) fn check(project: &Project) {
+/// Checks a handler that was built from `tests/fixtures/kits`. Returns the database that it used.
+pub(super) fn check(project: &Project) -> Database {
     let calls = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/kits/calls");
     succeeds(&mut test(project, &calls));
 
-    let (database, case) = (Database::start(), tempfile::tempdir().unwrap());
+    let database = Database::start();
     database.psql("CREATE TABLE kit (id integer PRIMARY KEY)");
-    let write = |name: &str, text: &str| fs::write(case.path().join(name), text).unwrap();
-    let input = json!({"messages": [{"properties": {"case": "sql"}}]});
     let put = json!({"queue": "kit.out", "text": "checked"});
     let expected = json!({"messages": [{"outcome": "committed"}], "puts": [put]});
+    check_sql(project, &database, "sql", &expected);
+    database
+}
+
+/// Runs the handler's case `name` against `database`.
+pub(super) fn check_sql(project: &Project, database: &Database, name: &str, expected: &Value) {
+    let case = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| fs::write(case.path().join(name), text).unwrap();
+    let input = json!({"messages": [{"properties": {"case": name}}]});
     write("input.json", &input.to_string());
     write("expected.json", &expected.to_string());
     write(

@@ -253,7 +253,9 @@ fn the_python_kit_does_a_handlers_usual_work() {
 fn the_go_kit_does_a_handlers_usual_work() {
     require(&["go"]);
     let kit = Kit::check("go", "main.go");
-    kit_calls::check(&kit.project);
+    let database = kit_calls::check(&kit.project);
+    let failed = json!({"messages": [{"outcome": "retry"}], "puts": []});
+    kit_calls::check_sql(&kit.project, &database, "forgotten-commit", &failed);
     let origin = kit.web.origin();
     kit.puts("http", &format!("{origin}/redirect"), "200 hello");
     kit.puts("http", &format!("{origin}/gzip"), "200 hello");

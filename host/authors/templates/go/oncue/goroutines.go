@@ -179,6 +179,10 @@ func currentFunction() string {
 }
 
 func unfinishedGoroutine(busy goroutine) error {
+	if strings.Contains(busy.stack, "database/sql.(*Tx).awaitDone") {
+		return fmt.Errorf("a Tx is still open at the deadline; call Commit or Rollback before "+
+			"%s returns", currentFunction())
+	}
 	if _, isBackground := background[busy.id]; isBackground {
 		return fmt.Errorf("a goroutine of main is not idle at the deadline; let it finish its work "+
 			"before %s returns, or, %s: goroutine %s",

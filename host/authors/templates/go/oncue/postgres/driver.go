@@ -11,14 +11,18 @@
 package postgres
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"fmt"
 	"io"
+	"runtime/debug"
 	"sync"
 	"time"
+
+	"oncue/internal/abi"
 )
 
 func init() { sql.Register("oncue", Driver{}) }
@@ -199,7 +203,14 @@ func (t transaction) Commit() error {
 	return nil
 }
 
+var errAbandoned = errors.New("the handler returned with an open Tx, which its context then " +
+	"rolled back; call Commit or Rollback")
+
 func (t transaction) Rollback() error {
+	// When a context ends, as after "defer cancel()", database/sql rolls back from this goroutine.
+	if abi.HasReturned && bytes.Contains(debug.Stack(), []byte("database/sql.(*Tx).awaitDone")) {
+		abi.LateError = errAbandoned
+	}
 	sessionLock.Lock()
 	defer sessionLock.Unlock()
 	return t.undo()
