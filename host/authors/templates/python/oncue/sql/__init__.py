@@ -70,12 +70,16 @@ NUMBER = _TypeGroup(20, 21, 23, 700, 701, 1700)
 ROWID = _TypeGroup(26)
 STRING = _TypeGroup(18, 19, 25, 1042, 1043)
 
-Binary = bytes
 Date = datetime.date
 Time = datetime.time
 Timestamp = datetime.datetime
 DateFromTicks = datetime.date.fromtimestamp
 TimestampFromTicks = datetime.datetime.fromtimestamp
+
+
+def Binary(data: bytes | bytearray | memoryview) -> bytes:
+    # bytes() alone would turn the integer 7 into seven zero bytes.
+    return bytes(memoryview(data))
 
 
 def TimeFromTicks(ticks: float) -> datetime.time:
