@@ -1,5 +1,6 @@
 //! One connection, on which groups of statements are sent in a single round trip each.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -46,6 +47,8 @@ pub(crate) struct Facts {
     /// The inbox table, which records the messages that were handled, or `None` until this
     /// connection has looked it up.
     pub(crate) inbox: Option<Inbox>,
+    /// The OID of the base type of each user-defined type that this connection has looked up.
+    pub(crate) base_types: BTreeMap<u32, u32>,
 }
 
 pub(crate) struct Connection {

@@ -115,8 +115,7 @@ impl Connector {
         connection.facts = Facts {
             version,
             started: start_time(facts, 3)?,
-            identity: None,
-            inbox: None,
+            ..Facts::default()
         };
         Ok((connection, *field(facts, 2)? == Scalar::Boolean(true)))
     }

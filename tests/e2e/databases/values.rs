@@ -16,6 +16,9 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
          CREATE DOMAIN label AS text; CREATE DOMAIN document AS jsonb;
          CREATE DOMAIN report AS document; CREATE DOMAIN documents AS jsonb[];
          CREATE DOMAIN tenant AS uuid; CREATE DOMAIN tenants AS uuid[];
+         CREATE DOMAIN price AS money; CREATE DOMAIN lifetime AS interval;
+         CREATE TABLE offers (price price, lifetime lifetime, label label);
+         GRANT ALL ON offers TO app;
          SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'app'",
     );
     for setting in ["extra_float_digits", "DateStyle", "IntervalStyle", "ALL"] {
@@ -32,6 +35,7 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
     bytes_take_the_expected_type(&scene);
     only_strings_are_read_as_text(&scene);
     a_value_is_not_read_as_a_narrower_type(&scene);
+    a_value_is_not_read_in_another_syntax(&scene);
     each_use_of_a_timestamp_reads_the_same_value(&scene);
     a_real_parameter_keeps_its_digits(&scene);
     results_and_errors_are_described(&scene);
@@ -255,6 +259,41 @@ fn a_value_is_not_read_as_a_narrower_type(scene: &Scene) {
         "CREATE TABLE days (day date)",
         { "sql": insert, "parameters": [ahead] },
         "DROP TABLE days",
+    ]));
+    assert_eq!(report[1]["rows"], json!([["boolean:true"]]), "{report:?}");
+}
+
+fn a_value_is_not_read_in_another_syntax(scene: &Scene) {
+    let run =
+        |sql: &str, value: Value| scene.try_step(json!({ "sql": sql, "parameters": [value] }));
+    let insert = |column: &str| format!("INSERT INTO offers ({column}) VALUES ($1)");
+    let (amount, document) = (json!("numeric:12.50"), json!(r#"json:"C:\\new""#));
+    let amounts = json!(["text:1.5"]);
+    for (sql, value, advice) in [
+        ("SELECT 100::money - $1", &amount, "$1::numeric::money"),
+        ("SELECT $1::money", &json!("float:5"), "$1::numeric::money"),
+        ("SELECT $1::money[]", &amounts, "$1::numeric[]::money[]"),
+        (&insert("price"), &json!("text:12.50"), "money"),
+        (&insert("lifetime"), &json!("integer:30"), "a unit"),
+        ("SELECT $1::bytea", &document, "as bytes"),
+        ("SELECT $1::blob", &json!(r"text:a\101b"), "as bytes"),
+    ] {
+        let report = run(sql, value.clone());
+        assert_eq!(report["error"], "42804", "{sql}");
+        assert!(report["message"].as_str().unwrap().contains(advice));
+    }
+    for (sql, value) in [
+        ("SELECT $1::numeric::money = 12.5::money", amount),
+        ("SELECT $1 = 12::money", json!("integer:12")),
+        ("SELECT $1::label = '7'", json!("integer:7")),
+        ("SELECT $1::bytea = 'hi'", json!(r"text:\x6869")),
+        ("SELECT $1::blob[] = '{hi}'", json!(r#"text:{"\\x6869"}"#)),
+    ] {
+        assert_eq!(run(sql, value)["rows"], json!([["boolean:true"]]), "{sql}");
+    }
+    let report = scene.run(json!([
+        "SET array_nulls = off",
+        { "sql": "SELECT ($1::text[])[1] IS NULL", "parameters": [[null]] },
     ]));
     assert_eq!(report[1]["rows"], json!([["boolean:true"]]), "{report:?}");
 }

@@ -25,9 +25,11 @@ const FORMATS: [&str; 5] = [
     "SET LOCAL DateStyle = 'ISO'",
     "SET LOCAL IntervalStyle = 'postgres'",
     "SET LOCAL extra_float_digits = 1",
-    // A NULL in an array would otherwise become the text "NULL".
-    "SET LOCAL array_nulls = on",
+    ARRAY_NULLS,
 ];
+
+/// The statement that keeps a NULL in an array from becoming the text "NULL".
+pub(super) const ARRAY_NULLS: &str = "SET LOCAL array_nulls = on";
 
 /// The last query in the setup of a transaction. It does three things:
 ///

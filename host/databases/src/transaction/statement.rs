@@ -1,6 +1,7 @@
 //! Runs a handler's statements within the database's limits.
 
 mod bytes;
+mod domains;
 mod inference;
 mod locks;
 mod placeholder;
@@ -11,10 +12,11 @@ mod session;
 use std::time::Duration;
 
 use oncue_core::quantity::format_bytes;
-use oncue_core::sql::{Rows, SqlAction, SqlError, Value};
+use oncue_core::sql::{Rows, Scalar, SqlAction, SqlError, Value};
 
 pub(super) use self::locks::AdvisoryLocks;
 pub(super) use self::session::SessionHistory;
+use super::begin::ARRAY_NULLS;
 use super::{Failure, OpenTransaction, host_timeout, server_error};
 use crate::aborts::aborts_on_failure;
 use crate::connection::{Connection, HOST_TIMEOUT, text};
@@ -59,6 +61,10 @@ fn may_return_rows(statement: &str) -> bool {
     let mut windows = text.windows(b"returning".len());
     !["insert", "update", "delete"].into_iter().any(starts_with)
         || windows.any(|it| it.eq_ignore_ascii_case(b"returning"))
+}
+
+fn has_null_element(value: &Value) -> bool {
+    matches!(value, Value::Array(items) if items.contains(&Scalar::Null))
 }
 
 fn rounds_floats(setting: Option<&Rows>) -> Result<bool, Fault> {
@@ -182,9 +188,13 @@ impl OpenTransaction {
         self.check_size(statement, parameters, max_bytes)?;
         let encoded = self.encode_parameters(statement, parameters).await?;
         let connection = self.for_call()?;
+        if parameters.iter().any(has_null_element) {
+            // The handler may have turned the setting off, which the server does not report.
+            connection.command(ARRAY_NULLS)?;
+        }
         let earlier = connection.queued();
         let stop_after = i32::try_from(attributes.max_rows).map_or(0, |it| it.saturating_add(1));
-        if inference::needs_check(parameters) {
+        if parameters.iter().any(inference::needs_check) {
             connection.query_with_types(statement, &encoded, stop_after)?;
         } else {
             connection.query(statement, &encoded, stop_after)?;
@@ -196,7 +206,8 @@ impl OpenTransaction {
         let host_bytes = if is_checked { FLOAT_DIGITS_BYTES } else { 0 };
         let mut reply = self.exchange(earlier, host_bytes).await?;
         let types = &reply.parameter_types;
-        let mismatch = match inference::find_mismatch(statement, parameters, types) {
+        let base_types = self.base_types(parameters, types).await?;
+        let mismatch = match inference::find_mismatch(statement, parameters, &base_types) {
             None => self.find_mixed_uses(statement, parameters, types).await?,
             found => found,
         };

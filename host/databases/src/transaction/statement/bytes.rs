@@ -11,19 +11,18 @@ use std::collections::BTreeMap;
 
 use oncue_core::sql::{Scalar, SqlError, Value};
 
+use super::domains::FIRST_DOMAIN;
 use super::{Failure, OpenTransaction};
 use crate::connection::field;
 use crate::values::{encode, encode_as_text, has_bytes, has_uuid_bytes, parameter};
 use crate::wire::{BYTEA, Parameter};
 
-const BYTEA_ARRAY: u32 = 1001;
+/// The ids of `bytea` and `bytea[]` in `pg_type`.
+pub(super) const BINARY_TYPES: [u32; 2] = [BYTEA, 1001];
 /// The ids of `uuid` and `uuid[]` in `pg_type`.
 const UUID_TYPES: [u32; 2] = [2950, 2951];
 /// The ids of `json` and `jsonb` in `pg_type`.
 const JSON_TYPES: [u32; 2] = [114, 3802];
-
-/// The lowest OID that a PostgreSQL domain type (`CREATE DOMAIN`) can have.
-const FIRST_DOMAIN: u32 = 10_000;
 
 /// The query that returns whether the PostgreSQL type with OID `$1` is `bytea`, after unwrapping
 /// any domain and array types.
@@ -61,7 +60,7 @@ impl OpenTransaction {
         let earlier = connection.queued();
         connection.describe(statement, &[])?;
         let types = self.exchange(earlier, 0).await?.parameter_types;
-        let mut binary = BTreeMap::from([(BYTEA, true), (BYTEA_ARRAY, true)]);
+        let mut binary = BTreeMap::from(BINARY_TYPES.map(|id| (id, true)));
         let mut json = BTreeMap::from(JSON_TYPES.map(|id| (id, true)));
         let mut uuid = BTreeMap::from(UUID_TYPES.map(|id| (id, true)));
         for (at, &expected) in types.iter().enumerate().take(values.len()) {

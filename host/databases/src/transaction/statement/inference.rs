@@ -10,13 +10,14 @@ use std::cell::OnceCell;
 
 use oncue_core::sql::{Scalar, SqlError, Value};
 
+use super::bytes::BINARY_TYPES;
 use super::placeholder::{Placeholder, Position, scan};
 use super::server_error;
 
 /// The ids of `name`, `text`, `char` and `varchar` in `pg_type`.
 pub(super) const TEXT_TYPES: [u32; 4] = [19, 25, 1042, 1043];
 /// The ids of the arrays of [`TEXT_TYPES`].
-const TEXT_ARRAY_TYPES: [u32; 4] = [1003, 1009, 1014, 1015];
+pub(super) const TEXT_ARRAY_TYPES: [u32; 4] = [1003, 1009, 1014, 1015];
 
 /// The types that can misread a number or a timestamp: the name, and the ids of the type and its
 /// array in `pg_type`.
@@ -32,6 +33,9 @@ const NARROW_TYPES: [(&str, [u32; 2]); 10] = [
     ("timestamptz", [1184, 1185]),
     ("interval", [1186, 1187]),
 ];
+
+/// The ids of `money` and its array in `pg_type`.
+const MONEY_TYPES: [u32; 2] = [790, 791];
 
 /// The SQLSTATE `datatype_mismatch`.
 pub(super) const DATATYPE_MISMATCH: &str = "42804";
@@ -63,12 +67,14 @@ fn elements(text: &str) -> impl Iterator<Item = &str> {
     parts.map(str::trim)
 }
 
-/// Returns whether PostgreSQL could misread any of the values.
-pub(super) fn needs_check(values: &[Value]) -> bool {
-    values.iter().any(|value| match value {
-        Value::Single(scalar) => sql_type(scalar).is_some() || is_typed_text(scalar),
+/// Returns whether PostgreSQL could misread `value`.
+pub(super) fn needs_check(value: &Value) -> bool {
+    match value {
+        Value::Single(scalar) => {
+            sql_type(scalar).is_some() || is_typed_text(scalar) || may_have_escapes(scalar)
+        }
         Value::Array(items) => !items.is_empty(),
-    })
+    }
 }
 
 /// Returns an error for the first value that was read as the wrong type. `inferred` holds the type
@@ -83,6 +89,9 @@ pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Op
             (placeholders[at], *divides)
         };
         let number = at + 1;
+        if let Some(message) = misparsed(value, type_oid, number) {
+            return Some(server_error(DATATYPE_MISMATCH, message));
+        }
         if let Some((misread, read_as)) = narrowed(value, type_oid, usage) {
             let advice = match read_as {
                 "interval" => format!("give it a unit, as in ${number} * interval '1 second'"),
@@ -105,6 +114,46 @@ pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Op
         );
         Some(server_error(DATATYPE_MISMATCH, message))
     })
+}
+
+/// Returns an error message if the text of `value`, which is the parameter `number`, means
+/// something else in the syntax of the inferred type. A cast to that type does not help.
+fn misparsed(value: &Value, inferred: u32, number: usize) -> Option<String> {
+    let is_decimal = |text: &str| text.contains('.') && text.parse::<f64>().is_ok();
+    let has_point = |scalar: &Scalar| match scalar {
+        Scalar::Float(_) => true,
+        Scalar::Numeric(text) | Scalar::Text(text) => elements(text).any(is_decimal),
+        _ => false,
+    };
+    let mut scalars = scalars(value).iter();
+    if MONEY_TYPES.contains(&inferred) && scalars.any(has_point) {
+        let suffix = if inferred == MONEY_TYPES[0] { "" } else { "[]" };
+        return Some(format!(
+            "PostgreSQL reads parameter ${number} as money in this statement, and some values of \
+             lc_monetary make it ignore the decimal point; write \
+             ${number}::numeric{suffix}::money{suffix}"
+        ));
+    }
+    // A string for an array is the array's text form, which needs its backslashes.
+    let is_binary = match value {
+        Value::Single(_) => inferred == BINARY_TYPES[0],
+        Value::Array(_) => BINARY_TYPES.contains(&inferred),
+    };
+    (is_binary && scalars.any(may_have_escapes)).then(|| {
+        format!(
+            "parameter ${number} is text, but PostgreSQL reads it as bytea in this statement, \
+             which would interpret its backslashes; pass it as bytes"
+        )
+    })
+}
+
+/// Returns whether `scalar` is text that could change if it is read as `bytea`. All JSON counts, so
+/// that the mistake shows before the first document with a backslash.
+fn may_have_escapes(scalar: &Scalar) -> bool {
+    match scalar {
+        Scalar::Text(text) => text.contains('\\') && !text.starts_with("\\x"),
+        other => matches!(other, Scalar::Json(_)),
+    }
 }
 
 /// Returns the scalar of `value` for which the inferred type can change the statement's result, and
