@@ -94,6 +94,9 @@ impl Schedules {
         now: Timestamp,
     ) -> Vec<RecordChange> {
         match (schedule, self.entries.get(queue)) {
+            (Some(new), Some(known)) if !known.is_of(new) && known.first_overdue(now).is_some() => {
+                vec![row(RecordKind::Host, &row_name(queue), &known.position)]
+            }
             (Some(schedule), known) if known.is_none_or(|known| !known.is_of(schedule)) => {
                 let position = row(RecordKind::Host, &row_name(queue), &Position::at(now));
                 vec![position, self.restored.origin_row(queue)]
@@ -113,8 +116,9 @@ impl Schedules {
     /// Sets a queue's schedule, or removes it if `schedule` is `None`.
     ///
     /// Returns true if the existing schedule continues from its last run, because its cron
-    /// expression and time zone are unchanged. Returns false if the schedule was removed or starts
-    /// afresh.
+    /// expression and time zone are unchanged. Otherwise the schedule starts afresh, unless a run
+    /// is overdue. In that case, the new times count from the last run, so that a change during a
+    /// pause loses no run.
     pub(crate) fn define(
         &mut self,
         queue: &QueueName,
@@ -132,7 +136,9 @@ impl Schedules {
         let known = self.entries.get(queue);
         let goes_on = known.is_some_and(|known| known.is_of(schedule));
         if !goes_on {
-            self.restore(queue, schedule, Position::at(now), now);
+            let overdue = known.filter(|known| known.first_overdue(now).is_some());
+            let position = overdue.map_or(Position::at(now), |known| known.position);
+            self.restore(queue, schedule, position, now);
         }
         goes_on
     }
@@ -298,8 +304,15 @@ impl ScheduleEntry {
         self.cron == format!("{} {}", schedule.cron, schedule.zone)
     }
 
-    /// Logs a warning if this schedule is being removed, or if changing it to `new` will skip an
-    /// overdue run.
+    /// Returns the time of the first run that is due and has not been put.
+    fn first_overdue(&self, now: Timestamp) -> Option<Timestamp> {
+        // Without a next check, the due run is already being committed.
+        let first = self.look.and(self.timetable.next(self.position.last));
+        first.filter(|first| *first <= now)
+    }
+
+    /// Logs a warning if this schedule is being removed, or if `new` has no run that replaces an
+    /// overdue one.
     fn warn_if_ended(&self, queue: &QueueName, new: Option<&Schedule>, now: Timestamp) {
         // Neither case raises an alarm. A removal may be unintended, for example if a plugin's
         // manifest has gone missing.
@@ -311,9 +324,10 @@ impl ScheduleEntry {
                 "the queue's schedule was removed; if that was not intended, set it again or \
                  restore the plugin's manifest");
         }
-        // Without a next check, the due run is already being committed.
-        let first = self.look.and(self.timetable.next(self.position.last));
-        if let Some(first) = first.filter(|first| *first <= now) {
+        let replacement = new.and_then(|new| new.timetable().next(self.position.last));
+        if let Some(first) = self.first_overdue(now)
+            && replacement.is_none_or(|time| time > now)
+        {
             let first = self.timetable.written(first);
             tracing::warn!(%queue,
                 "the schedule was changed or removed. The puts scheduled since {first} are \

@@ -96,6 +96,25 @@ fn a_stuck_run_that_makes_the_schedule_skip_raises_an_alarm() {
     assert_eq!(rig.alarm("schedule-stopped").expect("kept").detail, detail);
 }
 
+#[test]
+fn a_change_of_times_keeps_an_overdue_run() {
+    for (pause_hours, restarts, runs) in [(0, false, 0), (1, false, 1), (1, true, 1)] {
+        let mut rig = Rig::new();
+        rig.define("q", &[("schedule", "0 * * * *"), ("trigger", "none")]);
+        let handle = rig.handle.clone();
+        rig.ask(handle.queues().pause(name("q"), true)).unwrap();
+        (0..pause_hours * 60).for_each(|_| rig.advance(60_000));
+        rig.define("q", &[("schedule", "0 0-23 * * *")]);
+        if restarts {
+            rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        }
+        let handle = rig.handle.clone();
+        rig.ask(handle.queues().pause(name("q"), false)).unwrap();
+        rig.advance(1_000);
+        assert_eq!(rig.depth("q"), runs, "{pause_hours} {restarts}");
+    }
+}
+
 /// Gives "q" an hourly schedule that skips late runs, and waits until its first run is skipped.
 fn skip_a_refused_run(rig: &mut Rig) {
     let schedule = serde_json::json!({"cron": "0 * * * *", "missed": "skip", "body": "tick"});
