@@ -8,7 +8,6 @@ use oncue_core::exchange::{
     Binding, Creator, Destination, ExchangeName, Hop, MessageHeaders, Plan, RoutingError,
 };
 use oncue_core::names::QueueName;
-use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
 use oncue_store::CommitError;
 
@@ -231,7 +230,7 @@ impl Exchanges<'_> {
     /// for its commit. The commit raises `keys-unchecked` if the message's key may have expired.
     pub fn note_wait(self, routed: &mut Routed, wait: Duration) {
         let wait = wait.as_secs().saturating_mul(1_000);
-        routed.waiting_since = Some(Timestamp(self.shared.now().0.saturating_sub(wait)));
+        routed.waiting_since = Some(self.shared.earliest_sending(wait));
     }
 
     /// Raises an alarm if an unroutable message was lost because its alternate exchange is missing
@@ -309,8 +308,7 @@ impl Exchanges<'_> {
                 letter.header.id = self.shared.store.next_id();
                 unit.puts.push(letter.clone());
             }
-            let since = all.iter().filter_map(|it| it.waiting_since).min();
-            let late = since.and_then(|it| self.shared.late_transaction(it, &unit));
+            let late = self.shared.mark_late_transaction(&all, &mut unit);
             match copies.commit(self.handle, unit).await {
                 Ok(repeated) => {
                     self.shared.report_committed(late);

@@ -255,7 +255,7 @@ impl Publisher {
         }
         let (entries, shared) = (start..self.next, &self.handle.shared);
         let delay = self.backlog.note_pending(shared.now());
-        let late = delay.map(|began| shared.late_puts(began, &unit));
+        let late = delay.map(|began| shared.mark_late_puts(began, &mut unit));
         if unit.puts.is_empty()
             && (messages == 0 || !self.handle.shared.has_pending_deletion_mark())
         {

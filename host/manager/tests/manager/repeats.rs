@@ -276,6 +276,29 @@ fn a_retry_that_waited_for_its_transaction_raises_an_alarm() {
 }
 
 #[test]
+fn a_late_transaction_commits_its_alarm_with_its_messages() {
+    // The publish waits for a suspended host, and is committed after the host has caught up.
+    let (mut rig, store) = Rig::faulty();
+    rig.define("q", &[]);
+    bind(&mut rig, "amq.topic", "q", "#");
+    publish_keyed(&mut rig);
+    rig.clock.advance(11 * MINUTE);
+    let mut retry = message("amq.topic", "a", "body");
+    retry.options.idempotency_key = Some("k".to_owned());
+    let mut routed = rig.handle.exchanges().route(retry).unwrap();
+    let no_wait = std::time::Duration::ZERO;
+    rig.handle.exchanges().note_wait(&mut routed, no_wait);
+    (0..15).for_each(|_| rig.advance(1_000));
+    let mut receiver = crate::subscriptions::open(&mut rig);
+    store.stall();
+    let _commit = receiver.commit_routed(vec![routed], None);
+    rig.ask(tokio::task::yield_now());
+    assert!(store.resume_one());
+    let stored = rig.memory.state("oncue/manager", "late-arrivals");
+    assert_eq!((rig.depth("q"), stored.unwrap().is_some()), (2, true));
+}
+
+#[test]
 fn a_retry_that_waited_at_a_suspended_forwarder_raises_an_alarm() {
     for (minutes, is_raised) in [(4, false), (11, true)] {
         let mut rig = suspended_after(put_keyed, minutes);

@@ -15,6 +15,7 @@ use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_store::{Store, StoreError};
 
 use super::write_row;
+use crate::contract::routing::Routed;
 use crate::queues::ManagerState;
 use crate::queues::failing::recent_queues::RecentQueues;
 
@@ -185,7 +186,10 @@ impl ManagerState {
         let put_time = unit.puts.last().map(|put| put.header.put_time);
         if let Some(began) = put_time.and_then(|it| self.channels.late.suspension.began(it)) {
             let late = self.late_puts(began, unit);
-            unit.writes.extend(self.report_late_puts(&late));
+            if let Some(write) = self.report_late_puts(&late) {
+                unit.writes.retain(|it| it.key != write.key);
+                unit.writes.push(write);
+            }
         }
     }
 
@@ -206,13 +210,41 @@ impl ManagerState {
         }
     }
 
-    /// Returns the puts in a transaction's `unit` whose keys may have expired, if the transaction
-    /// has been open for long. `since` is the time of its first publish.
-    pub(crate) fn late_transaction(&self, since: Timestamp, unit: &Unit) -> Option<LatePuts> {
-        (self.now().since(since) > MAX_TURN_GAP).then(|| self.late_puts(since, unit))
+    /// Returns the earliest time at which a client may have sent a message that is read now, and
+    /// that has waited for at least `wait`.
+    pub(crate) fn earliest_sending(&self, wait: Millis) -> Timestamp {
+        let now = self.now();
+        let sent = Timestamp(now.0.saturating_sub(wait));
+        let began = self.channels.late.suspension.began(now);
+        began.map_or(sent, |began| began.min(sent))
     }
 
-    /// Logs the `late` puts, which have been committed, and raises their alarms.
+    /// Calls [`Self::mark_late_puts`] if `publishes` form a transaction that has waited for long.
+    pub(crate) fn mark_late_transaction(
+        &self,
+        publishes: &[Routed],
+        unit: &mut Unit,
+    ) -> Option<LatePuts> {
+        let since = publishes.iter().filter_map(|it| it.waiting_since).min()?;
+        (self.now().since(since) > MAX_TURN_GAP).then(|| self.mark_late_puts(since, unit))
+    }
+
+    /// Returns the puts in `unit` whose keys may have expired, if they have waited since `began`.
+    /// Adds the write that stores their alarms, so that a crash cannot keep the puts without the
+    /// alarms. Pass the result to [`Self::report_committed`] if the commit succeeds.
+    #[cold]
+    pub(crate) fn mark_late_puts(&self, began: Timestamp, unit: &mut Unit) -> LatePuts {
+        let late = self.late_puts(began, unit);
+        if !late.is_empty() {
+            let mut queues = self.channels.late.queues.snapshot();
+            queues.extend(late.keys().map(|queue| (queue.clone(), self.now())));
+            unit.writes.push(write_row(NAMESPACE, KEY, &queues));
+        }
+        late
+    }
+
+    /// Logs the `late` puts, which have been committed, and raises their alarms. The alarms are
+    /// stored again, because a concurrent commit may have replaced their row.
     #[inline]
     pub(crate) fn report_committed(&self, late: Option<LatePuts>) {
         if let Some(write) = late.and_then(|it| self.report_late_puts(&it)) {
@@ -231,7 +263,7 @@ impl ManagerState {
 
     /// Returns the puts in `unit` whose keys may have expired, if they have waited since `began`.
     #[cold]
-    pub(crate) fn late_puts(&self, began: Timestamp, unit: &Unit) -> LatePuts {
+    fn late_puts(&self, began: Timestamp, unit: &Unit) -> LatePuts {
         let (now, mut late) = (self.now(), LatePuts::new());
         for put in &unit.puts {
             let Some(key) = &put.key else { continue };
