@@ -70,6 +70,17 @@ pub struct Check {
     pub cure: Option<String>,
 }
 
+/// The name of the check for lost commits.
+const COMMITS: &str = "database commits";
+
+impl Check {
+    /// Returns whether the check found a problem that keeps every host from serving.
+    #[must_use]
+    pub fn stops_hosts(&self) -> bool {
+        self.name == COMMITS && self.cure.is_some()
+    }
+}
+
 type Found = (String, Option<&'static str>);
 
 pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Check>> {
@@ -99,7 +110,7 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
                 None,
             ),
         ),
-        ("database commits", commits(loss)),
+        (COMMITS, commits(loss)),
         ("database sync", sync(&row)),
         ("database standby", standby(&row)),
         ("database vacuum", vacuum(&row, &Usage::read(session)?)),

@@ -301,6 +301,8 @@ fn a_known_loss_stops_hosts_that_never_saw_the_commits_until_it_is_accepted() {
         assert!(log.contains("[store-corrupt]"), "{log}");
     };
     expect_refusal();
+    let (_, report) = homes[2].offline(&["doctor", "--here", "--store", &url]);
+    assert!(report.contains("\"database commits\" (fail"), "{report}");
     let marks = || standby.psql("SELECT count(*) FROM oncue.documents WHERE name = 'loss'");
     assert_eq!(marks(), "1");
     until("the host to wait", || {

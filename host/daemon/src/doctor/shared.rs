@@ -32,6 +32,7 @@ pub(super) fn database(config: &Config) -> Vec<Line> {
         return Vec::new();
     };
     let line = |check: Check| match check.cure {
+        Some(cure) if check.stops_hosts() => Line::fail(check.name, check.fact, cure),
         Some(cure) => Line::warn(check.name, check.fact, cure),
         None => Line::ok(check.name, check.fact),
     };
