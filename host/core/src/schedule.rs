@@ -376,7 +376,7 @@ fn parse_with(text: &str, days: Days) -> Result<Cron, String> {
 }
 
 /// A scheduled run that is due, with the number of earlier runs that were missed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct DueTime {
     /// The latest scheduled time that has passed.
     pub at: Timestamp,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Timetable;
+use super::{DueTime, MAX_MISSED, Timetable};
 use crate::time::{Millis, Timestamp};
 
 /// The largest forward clock jump after which a schedule still applies its missed-run policy, in
@@ -30,6 +30,10 @@ pub struct Position {
     /// They keep the schedule from repeating those runs if the clock is later set forward again.
     #[serde(default)]
     setbacks: [Option<Timestamp>; MAX_SETBACKS],
+    /// The run that was overdue when the schedule's times were changed. It is still to be put,
+    /// although it precedes `last`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    carried: Option<DueTime>,
 }
 
 impl Position {
@@ -39,7 +43,41 @@ impl Position {
         Self {
             last: now,
             setbacks: [None; MAX_SETBACKS],
+            carried: None,
         }
+    }
+
+    /// Returns the progress record of a schedule that replaces the times `old` at `now`. It keeps
+    /// an overdue run, so that a pause does not change which periods get a run.
+    #[must_use]
+    pub fn replaced(self, old: &Timetable, now: Timestamp) -> Self {
+        Self {
+            carried: self.due(old, now),
+            ..Self::at(now)
+        }
+    }
+
+    /// Returns the time of the run that was kept when the schedule's times were changed.
+    #[must_use]
+    pub fn carried(self) -> Option<Timestamp> {
+        self.carried.map(|run| run.at)
+    }
+
+    /// Returns the time of the first run that is not complete, even if that time has passed.
+    #[must_use]
+    pub fn first_run(self, timetable: &Timetable) -> Option<Timestamp> {
+        self.carried().or_else(|| timetable.next(self.last))
+    }
+
+    /// Returns the run that is due at `now`, if any.
+    #[must_use]
+    pub fn due(self, timetable: &Timetable, now: Timestamp) -> Option<DueTime> {
+        let Some(due) = timetable.due(self.last, now) else {
+            return self.carried;
+        };
+        let earlier = self.carried.map_or(0, |run| run.missed + 1);
+        let missed = (due.missed + earlier).min(MAX_MISSED);
+        Some(DueTime { missed, ..due })
     }
 
     /// Returns the schedule's progress record, updated for a completed run at time `at`.
@@ -47,7 +85,11 @@ impl Position {
     pub fn done(self, at: Timestamp) -> Self {
         let last = self.last.max(at);
         let setbacks = self.setbacks.map(|from| from.filter(|from| *from > last));
-        Self { last, setbacks }
+        Self {
+            last,
+            setbacks,
+            carried: None,
+        }
     }
 
     /// Adjusts this record of the schedule's last run for any change of the system clock, and
@@ -66,6 +108,7 @@ impl Position {
             Self {
                 last: now,
                 setbacks,
+                ..self
             }
         } else if by > MAX_MADE_UP {
             self.done(now)
@@ -81,8 +124,7 @@ impl Position {
     #[must_use]
     pub fn dropped(self, timetable: &Timetable, now: Timestamp, by: i64) -> Option<Timestamp> {
         let begins_anew = by > MAX_MADE_UP && self.regained(timetable, now, by).is_none();
-        timetable
-            .next(self.last)
+        self.first_run(timetable)
             .filter(|first| begins_anew && *first <= now)
     }
 

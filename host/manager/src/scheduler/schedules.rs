@@ -82,7 +82,8 @@ impl Schedules {
     /// Returns the time of the queue's next scheduled put.
     pub(crate) fn next(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
         let entry = self.entries.get(queue)?;
-        entry.timetable.next(entry.position.last.max(now))
+        let carried = entry.position.carried().filter(|time| *time > now);
+        carried.or_else(|| entry.timetable.next(entry.position.last.max(now)))
     }
 
     /// Returns the store changes that reset or delete a schedule's saved progress when the queue's
@@ -94,12 +95,14 @@ impl Schedules {
         now: Timestamp,
     ) -> Vec<RecordChange> {
         match (schedule, self.entries.get(queue)) {
-            (Some(new), Some(known)) if !known.is_of(new) && known.first_overdue(now).is_some() => {
-                vec![row(RecordKind::Host, &row_name(queue), &known.position)]
-            }
             (Some(schedule), known) if known.is_none_or(|known| !known.is_of(schedule)) => {
-                let position = row(RecordKind::Host, &row_name(queue), &Position::at(now));
-                vec![position, self.restored.origin_row(queue)]
+                let position = known.map_or(Position::at(now), |known| known.replaced(now));
+                let mut rows = vec![row(RecordKind::Host, &row_name(queue), &position)];
+                // After a restore, an overdue run stays in doubt.
+                if position.carried().is_none() {
+                    rows.push(self.restored.origin_row(queue));
+                }
+                rows
             }
             (None, Some(_)) => {
                 let position = delete_row(RecordKind::Host, row_name(queue));
@@ -116,28 +119,24 @@ impl Schedules {
     /// Sets a queue's schedule, or removes it if `schedule` is `None`.
     ///
     /// Returns true if the existing schedule continues from its last run, because its cron
-    /// expression and time zone are unchanged. Otherwise the schedule starts afresh, unless a run
-    /// is overdue. In that case, the new times count from the last run, so that a change during a
-    /// pause loses no run.
+    /// expression and time zone are unchanged. Otherwise the new times start now, and an overdue
+    /// run is kept.
     pub(crate) fn define(
         &mut self,
         queue: &QueueName,
         schedule: Option<&Schedule>,
         now: Timestamp,
     ) -> bool {
-        if let Some(known) = self.entries.get(queue) {
-            known.warn_if_ended(queue, schedule, now);
-        }
+        let known = self.entries.get(queue);
         let Some(schedule) = schedule else {
+            known.inspect(|known| known.warn_of_removal(queue, now));
             self.forget(queue);
             self.last_runs.remove(queue);
             return false;
         };
-        let known = self.entries.get(queue);
         let goes_on = known.is_some_and(|known| known.is_of(schedule));
         if !goes_on {
-            let overdue = known.filter(|known| known.first_overdue(now).is_some());
-            let position = overdue.map_or(Position::at(now), |known| known.position);
+            let position = known.map_or(Position::at(now), |known| known.replaced(now));
             self.restore(queue, schedule, position, now);
         }
         goes_on
@@ -157,7 +156,7 @@ impl Schedules {
         }
         let timetable = schedule.timetable();
         let position = position.resumed(&timetable, now, 0);
-        let first = timetable.next(position.last);
+        let first = position.first_run(&timetable);
         let entry = ScheduleEntry {
             cron: format!("{} {}", schedule.cron, schedule.zone),
             timetable,
@@ -304,34 +303,28 @@ impl ScheduleEntry {
         self.cron == format!("{} {}", schedule.cron, schedule.zone)
     }
 
-    /// Returns the time of the first run that is due and has not been put.
-    fn first_overdue(&self, now: Timestamp) -> Option<Timestamp> {
-        // Without a next check, the due run is already being committed.
-        let first = self.look.and(self.timetable.next(self.position.last));
-        first.filter(|first| *first <= now)
+    /// Returns the position for a schedule with other times that replaces this one at `now`.
+    fn replaced(&self, now: Timestamp) -> Position {
+        match self.look {
+            Some(_) => self.position.replaced(&self.timetable, now),
+            // Without a next check, the due run is already being committed.
+            None => Position::at(now),
+        }
     }
 
-    /// Logs a warning if this schedule is being removed, or if `new` has no run that replaces an
-    /// overdue one.
-    fn warn_if_ended(&self, queue: &QueueName, new: Option<&Schedule>, now: Timestamp) {
-        // Neither case raises an alarm. A removal may be unintended, for example if a plugin's
-        // manifest has gone missing.
-        if new.is_some_and(|new| self.is_of(new)) {
-            return;
-        }
-        if new.is_none() {
-            tracing::warn!(%queue, schedule = %self.cron,
-                "the queue's schedule was removed; if that was not intended, set it again or \
-                 restore the plugin's manifest");
-        }
-        let replacement = new.and_then(|new| new.timetable().next(self.position.last));
-        if let Some(first) = self.first_overdue(now)
-            && replacement.is_none_or(|time| time > now)
-        {
+    /// Logs that this schedule is being removed, and names any overdue run.
+    fn warn_of_removal(&self, queue: &QueueName, now: Timestamp) {
+        // This raises no alarm. A removal may be unintended, for example if a plugin's manifest has
+        // gone missing.
+        tracing::warn!(%queue, schedule = %self.cron,
+            "the queue's schedule was removed; if that was not intended, set it again or restore \
+             the plugin's manifest");
+        let first = self.look.and(self.position.first_run(&self.timetable));
+        if let Some(first) = first.filter(|first| *first <= now) {
             let first = self.timetable.written(first);
             tracing::warn!(%queue,
-                "the schedule was changed or removed. The puts scheduled since {first} are \
-                 skipped. If you need a skipped run, put a message manually");
+                "the schedule was removed. The puts scheduled since {first} are skipped. If you \
+                 need a skipped run, put a message manually");
         }
     }
 }

@@ -199,7 +199,7 @@ impl Schedules {
         if is_frozen || is_paused || host.draining || host.store_stopped {
             return ScheduleAction::Wait(Some(now.after(AGAIN)));
         }
-        let Some(due) = known.timetable.due(known.position.last, now) else {
+        let Some(due) = known.position.due(&known.timetable, now) else {
             return ScheduleAction::Wait(known.timetable.next(known.position.last.max(now)));
         };
         if is_away {

@@ -89,7 +89,7 @@ fn paused(
         return None;
     }
     let limit = entry.attributes.alarm_oldest?;
-    let first = schedule.timetable.next(schedule.position.last)?;
+    let first = schedule.position.first_run(&schedule.timetable)?;
     (first < wall && wall.since(first) > limit).then(|| {
         format!(
             "queue \"{queue}\": every scheduled run since {time} was missed, and the {what} is \

@@ -97,21 +97,36 @@ fn a_stuck_run_that_makes_the_schedule_skip_raises_an_alarm() {
 }
 
 #[test]
-fn a_change_of_times_keeps_an_overdue_run() {
-    for (pause_hours, restarts, runs) in [(0, false, 0), (1, false, 1), (1, true, 1)] {
+fn a_change_of_times_keeps_an_overdue_run_and_adds_none() {
+    let edits: [&[&str]; 3] = [
+        &["0 0-23 * * *"],
+        &["30 * * * *"],
+        &["0 0 1 6 *", "0 * * * *"],
+    ];
+    let cases = [(0, false), (1, false), (1, true)];
+    for (edits, (hours, restarts)) in edits
+        .into_iter()
+        .flat_map(|it| cases.map(|case| (it, case)))
+    {
         let mut rig = Rig::new();
         rig.define("q", &[("schedule", "0 * * * *"), ("trigger", "none")]);
         let handle = rig.handle.clone();
         rig.ask(handle.queues().pause(name("q"), true)).unwrap();
-        (0..pause_hours * 60).for_each(|_| rig.advance(60_000));
-        rig.define("q", &[("schedule", "0 0-23 * * *")]);
+        (0..hours * 60).for_each(|_| rig.advance(60_000));
+        for cron in edits {
+            rig.define("q", &[("schedule", cron)]);
+        }
         if restarts {
             rig = rig.reopen(ManagerConfig::default(), Vec::new());
         }
         let handle = rig.handle.clone();
         rig.ask(handle.queues().pause(name("q"), false)).unwrap();
-        rig.advance(1_000);
-        assert_eq!(rig.depth("q"), runs, "{pause_hours} {restarts}");
+        (0..3).for_each(|_| rig.advance(1_000));
+        assert_eq!(rig.depth("q"), hours, "{edits:?} {hours} {restarts}");
+        for run in rig.browse("q") {
+            let mut values = run.message.header.properties.iter().map(|it| &it.1);
+            assert!(values.any(|it| it.contains("T01:00:00")), "{edits:?}");
+        }
     }
 }
 
