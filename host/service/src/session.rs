@@ -430,11 +430,8 @@ impl Session {
             let Some(audit) = audit.filter(|it| it.hang().is_none()) else {
                 return;
             };
-            let synced = audit.wait_for_sync();
-            match tokio::time::timeout(oncue_access::audit::SYNC_TIMEOUT, synced).await {
-                Ok(Err(error)) => tracing::error!("the audit log cannot be synced: {error}"),
-                Ok(Ok(())) => {}
-                Err(_) => tracing::error!("the audit log cannot be synced: the disk hangs"),
+            if let Err(error) = audit.wait_for_sync().await {
+                tracing::error!("the audit log cannot be synced: {error}");
             }
         })
     }

@@ -32,15 +32,17 @@ fn entries_wait_in_order_while_a_write_hangs() {
 }
 
 #[test]
-fn requests_that_wait_for_a_hung_disk_share_one_thread() {
+fn requests_that_wait_for_a_hung_disk_leave_threads_for_other_work() {
     let data = tempfile::tempdir().expect("a directory");
     let audit = Audit::open(data.path()).expect("opened");
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.max_blocking_threads(2).enable_time().build();
+    let runtime = builder.max_blocking_threads(3).enable_time().build();
     runtime.expect("a runtime").block_on(async {
         let release = audit.0.writer.hang();
         audit.note_host("queue-define", "orders");
         let syncs = [(); 3].map(|()| tokio::spawn(audit.clone().wait_for_sync()));
+        let read = |()| tokio::spawn(audit.clone().read_page(AuditQuery::default()));
+        let _reads = [(); 3].map(read);
         tokio::task::yield_now().await;
         let other_work = tokio::task::spawn_blocking(|| ());
         assert!(tokio::time::timeout(SYNC_TIMEOUT, other_work).await.is_ok());

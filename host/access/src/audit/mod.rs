@@ -9,6 +9,7 @@
 //! call to [`Audit::maintain`].
 
 mod backward;
+mod bounded_waits;
 mod checkpoint;
 mod in_progress;
 mod inventory;
@@ -50,9 +51,6 @@ pub const MAX_OBJECT: usize = 300;
 
 /// How long a request waits for its audit entry to be synced.
 pub const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long a reader or a stopping host waits for delayed entries.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `result` of an audit entry for an operation that succeeded.
 pub const DONE: &str = "done";
@@ -97,6 +95,8 @@ struct AuditInner {
     sync_began: Mutex<Option<Instant>>,
     /// Lets one request at a time occupy a thread with a sync.
     request_sync: Arc<tokio::sync::Mutex<()>>,
+    /// Does the same for reads.
+    request_read: Arc<tokio::sync::Mutex<()>>,
     writer: Writer,
     /// The number of entries that were dropped because too many were waiting for the disk, and that
     /// [`Open::missed`] does not include yet.
@@ -192,6 +192,7 @@ impl Audit {
             syncing: Mutex::new(()),
             sync_began: Mutex::new(None),
             request_sync: Arc::default(),
+            request_read: Arc::default(),
             writer: Writer::start()?,
             dropped: AtomicU64::new(0),
         })))
@@ -366,38 +367,6 @@ impl Audit {
         }
         *self.sync_began() = None;
         synced
-    }
-
-    /// Runs [`Self::sync`] on a blocking thread. Concurrent callers wait without a thread, so a
-    /// disk that hangs cannot exhaust the pool.
-    ///
-    /// # Errors
-    /// Fails like [`Self::sync`].
-    pub async fn wait_for_sync(self) -> io::Result<()> {
-        let turn = Arc::clone(&self.0.request_sync).lock_owned().await;
-        let sync = move || {
-            let _turn = turn;
-            self.sync()
-        };
-        tokio::task::spawn_blocking(sync).await?
-    }
-
-    /// Waits briefly for the entries that a slow disk has delayed. Returns whether all of them have
-    /// been written.
-    pub fn flush(&self) -> bool {
-        self.0.writer.flush(FLUSH_TIMEOUT)
-    }
-
-    /// Calls [`Self::flush`] before the process exits, and logs an error if entries will be lost.
-    pub fn close(&self) {
-        if !self.flush() {
-            tracing::error!(
-                "the audit log in \"{directory}\" is incomplete, because its disk has not written \
-                 the entries of the last {seconds} s",
-                directory = self.0.directory.display(),
-                seconds = self.0.writer.busy_for().as_secs()
-            );
-        }
     }
 
     fn sync_began(&self) -> MutexGuard<'_, Option<Instant>> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use oncue_access::audit::{self, AuditEntries, AuditQuery};
+use oncue_access::audit::{AuditEntries, AuditQuery};
 use oncue_access::identity::{Identity, Right};
 use oncue_api_types::{AlarmsView, TargetsView};
 use oncue_core::names::{QueueName, TargetName};
@@ -18,7 +18,6 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 use super::facet::facet;
-use crate::blocking::run_blocking;
 use crate::doctor::Finding;
 use crate::error::{Result, internal};
 use crate::operation::Operation::*;
@@ -227,11 +226,7 @@ impl Host<'_> {
         let Some(log) = self.config().audit.clone() else {
             return Ok(None);
         };
-        let read = run_blocking(move || {
-            log.flush();
-            audit::read(log.directory(), &query)
-        })
-        .await?;
+        let read = log.read_page(query).await;
         read.map(Some).map_err(|error| {
             tracing::error!("the audit log cannot be read: {error}");
             internal()
