@@ -64,6 +64,9 @@ pub struct Limits {
     /// A lock that is held from checking a token's queue quota until its new queues are created. It
     /// keeps concurrent requests from exceeding the quota together.
     pub(crate) defining: Mutex<()>,
+    /// A lock that is held from reading an exchange's attributes until its change is applied. It
+    /// keeps concurrent changes from overwriting each other. Take it before `defining`.
+    pub(crate) altering_exchange: Mutex<()>,
 }
 
 impl Limits {
@@ -83,6 +86,7 @@ impl Limits {
             threads: pool(cores.clamp(2, 4), "threads for large bodies", None),
             bounds,
             defining: Mutex::new(()),
+            altering_exchange: Mutex::new(()),
         }
     }
 

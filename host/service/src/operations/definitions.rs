@@ -211,6 +211,10 @@ impl Definitions<'_> {
     pub async fn apply(self, mut set: DefinitionSet) -> Result<Vec<DefinitionChange>> {
         set.creator = self.exchanges().creator();
         let work = async {
+            let _altering = match set.topology.exchanges.is_empty() {
+                true => None,
+                false => Some(self.limits().altering_exchange.lock().await),
+            };
             // The manager makes only the changes that were checked, so nothing slips in between.
             let agreed = self.preview(set.clone()).await?;
             let queues = set.queues.iter().map(|(queue, _)| queue);

@@ -20,6 +20,7 @@ impl Exchanges<'_> {
     /// Returns `exchange-mismatch` if `patch` changes the type or the flag `durable`.
     pub async fn patch(self, name: &ExchangeName, patch: &Raw) -> Result<(ExchangeView, bool)> {
         self.require_on_exchange(ExchangeRight::Define, name)?;
+        let _altering = self.limits().altering_exchange.lock().await;
         let current = self.show(name).ok();
         let attributes = ExchangeAttributes::parse(patch, current.as_ref().map(Into::into));
         let attributes = attributes.map_err(|faults| {
