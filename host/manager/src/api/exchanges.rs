@@ -17,8 +17,8 @@ use super::messages::MAX_UNIT_PUTS;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::routing::{
-    BindingFilter, BindingView, ExchangeView, MAX_FAN_OUT_BYTES, Publish, Published, RouteStep,
-    RouteTrace, Routed, RoutingChange, SubscriberCheck,
+    BindingFilter, BindingView, ExchangeAttributes, ExchangeView, MAX_FAN_OUT_BYTES, Publish,
+    Published, RouteStep, RouteTrace, Routed, RoutingChange, SubscriberCheck,
 };
 use crate::queues::rerouting::resolve_live;
 
@@ -69,6 +69,19 @@ impl Exchanges<'_> {
     /// `reserved-name`, `invalid-definition`, `too-many-definitions`, or a failed write.
     pub async fn change(self, change: RoutingChange, creator: Creator) -> Result<bool, ApiError> {
         self.try_ask(|answer| Command::Routing(Box::new(change), creator, answer))
+            .await
+    }
+
+    /// Returns each definition that a plugin's manifest has for the exchange `name`. The host
+    /// creates the exchange from one of them if it is missing when the plugin loads.
+    ///
+    /// # Errors
+    /// Fails only if the manager has stopped.
+    pub async fn in_manifests(
+        self,
+        name: ExchangeName,
+    ) -> Result<Vec<ExchangeAttributes>, ApiError> {
+        self.ask(|answer| Command::ManifestExchange(name, answer))
             .await
     }
 

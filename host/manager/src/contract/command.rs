@@ -99,6 +99,11 @@ pub enum Command {
     Queue(QueueName, Answer<Result<QueueView, ApiError>>),
     /// Returns a queue's stored definition, if the queue exists.
     QueueDefinition(QueueName, Answer<Option<QueueDefinition>>),
+    /// Returns each definition that a plugin's manifest has for an exchange.
+    ManifestExchange(
+        oncue_core::exchange::ExchangeName,
+        Answer<Vec<super::routing::ExchangeAttributes>>,
+    ),
     /// Lists process definitions in name order, starting after the given name, up to the given
     /// count.
     Processes(Option<ProcessName>, usize, Answer<Vec<ProcessView>>),

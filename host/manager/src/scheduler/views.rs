@@ -34,6 +34,9 @@ impl Manager {
                 let entry = catalog.queues.get(&name);
                 reply(answer, entry.map(|it| it.definition.clone()));
             }
+            Command::ManifestExchange(name, answer) => {
+                reply(answer, super::exchanges::manifest_definitions(cx, &name));
+            }
             Command::Processes(after, max, answer) => {
                 let names = catalog.processes.iter().map(|(name, _)| name);
                 let names = names.filter(|name| after.as_ref().is_none_or(|it| *name > it));

@@ -140,28 +140,6 @@ async fn a_definer_cannot_send_messages_to_an_alternate_exchange() {
 }
 
 #[tokio::test]
-async fn removing_an_alternate_or_a_subscriber_needs_the_rights_to_add_it() {
-    let routes = [
-        ("alternate", json!("amq.fanout")),
-        ("subscribers", json!(["audit"])),
-    ];
-    for ((attribute, value), statuses) in routes.into_iter().zip([[403, 403, 200], [403, 200, 200]])
-    {
-        let set = json!({"exchange": {"shop": {"type": "direct", attribute: value}}});
-        let publisher = Grants {
-            publish: patterns(&["amq.fanout"]),
-            ..definer(&[], &["shop"])
-        };
-        let grants = [definer(&[], &[]), definer(&[], &["shop"]), publisher];
-        let (guarded, made) = start(set, grants).await;
-        for (token, status) in made.iter().zip(statuses) {
-            let set = json!({"exchange": {"shop": {"type": "direct"}}});
-            guarded.json(token, "POST", SETS, set).await.is(status);
-        }
-    }
-}
-
-#[tokio::test]
 async fn a_definer_cannot_read_dead_letters_beyond_their_first_destination() {
     let set = json!({
         "queue": {"mine": {}, "failing": {"backout-queue": "mine"}},

@@ -21,6 +21,7 @@ mod diversion;
 mod document;
 mod events;
 mod examples;
+mod exchange_removals;
 mod exchanges;
 mod failing;
 mod guarded;

@@ -33,8 +33,16 @@ async fn start(grants: [Grants; 3]) -> (Guarded, String, Vec<String>) {
 
 /// Installs a plugin whose manifest gives these `attributes` to the queue `work`.
 async fn install(guarded: &Guarded, attributes: Value) {
-    let name = PluginName::new("p").expect("a name");
     let patch: QueuePatch = serde_json::from_value(attributes).expect("a definition");
+    let definitions = PluginDefinitions {
+        queues: vec![(QueueName::new("work").expect("a name"), patch)],
+        ..PluginDefinitions::default()
+    };
+    install_manifest(guarded, definitions).await;
+}
+
+pub(crate) async fn install_manifest(guarded: &Guarded, definitions: PluginDefinitions) {
+    let name = PluginName::new("p").expect("a name");
     let version = ComponentVersion {
         plugin: name.clone(),
         digest: "d".repeat(64),
@@ -44,10 +52,7 @@ async fn install(guarded: &Guarded, attributes: Value) {
         name,
         file: "p.wasm".to_owned(),
         state: PluginState::Ready(version),
-        definitions: Some(PluginDefinitions {
-            queues: vec![(QueueName::new("work").expect("a name"), patch)],
-            ..PluginDefinitions::default()
-        }),
+        definitions: Some(definitions),
         previous: Vec::new(),
         facts: Vec::new(),
     };

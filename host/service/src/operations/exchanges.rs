@@ -141,6 +141,10 @@ impl Exchanges<'_> {
         let rights = self.require_on_exchange(ExchangeRight::Define, name);
         let rights = rights.and_then(|()| self.check_exchange_change(name));
         let rights = rights.and_then(|()| self.check_bindings_of_exchange(name, if_unused));
+        let rights = match rights {
+            Ok(()) => self.check_routes_of_deletion(name).await,
+            refused => refused,
+        };
         let name = name.clone();
         let change = RoutingChange::Delete { name, if_unused };
         self.change(DeleteExchange, change, rights).await
@@ -314,30 +318,6 @@ impl Session {
             true => Ok(()),
             false => self.require_on_exchange(ExchangeRight::Subscribe, name),
         }
-    }
-
-    /// Checks the rights to remove the alternate exchange or any subscribers of an existing
-    /// exchange. Either stops a flow of messages, as the removal of a binding does.
-    fn check_removals(
-        &self,
-        name: &ExchangeName,
-        definition: &ExchangeDefinition,
-        subscribers: &[Pattern],
-    ) -> Result<()> {
-        let Ok(old) = self.handle().exchanges().get(name) else {
-            return Ok(());
-        };
-        let is_kept = |old: &String| subscribers.iter().any(|it| it.to_string() == *old);
-        if !old.subscribers.iter().all(is_kept) {
-            self.require_on_exchange(ExchangeRight::Subscribe, name)?;
-        }
-        if let Some(alternate) = &old.alternate
-            && definition.alternate.as_ref() != Some(alternate)
-        {
-            self.require_on_exchange(ExchangeRight::Subscribe, name)?;
-            self.require_on_exchange(ExchangeRight::Publish, alternate)?;
-        }
-        Ok(())
     }
 
     /// Checks the caller's rights to create an exchange. Setting an alternate exchange also needs

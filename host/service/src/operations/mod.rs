@@ -14,6 +14,7 @@ mod dead_letters;
 mod declared;
 mod definitions;
 mod diversion;
+mod exchange_removals;
 mod exchange_requests;
 mod exchanges;
 mod facet;

@@ -6,11 +6,12 @@
 
 use std::ops::Bound;
 
-use oncue_core::exchange::{Binding, Creator, Destination, ExchangeTable, Plan};
+use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName, ExchangeTable, Plan};
 use oncue_core::names::PluginName;
 
 use super::stage_edits;
 use crate::contract::plugin::{PluginDefinitions, PluginRouting, PluginUpdate};
+use crate::contract::routing::ExchangeAttributes;
 use crate::contract::routing::RoutingChange;
 use crate::queues::ManagerState;
 use crate::scheduler::context::Context;
@@ -163,6 +164,14 @@ pub(super) fn subscribe_new_queues(cx: &Context, plan: &mut Plan<'_>) -> bool {
         }
     }
     is_listed
+}
+
+/// Returns each definition that a plugin's manifest has for the exchange `name`.
+pub(crate) fn manifest_definitions(cx: &Context, name: &ExchangeName) -> Vec<ExchangeAttributes> {
+    let routings = cx.catalog.plugins.values().filter_map(routing_of);
+    let exchanges = routings.flat_map(|it| &it.exchanges);
+    let named = exchanges.filter(|(listed, _)| listed == name);
+    named.map(|(_, attributes)| attributes.clone()).collect()
 }
 
 fn routing_of(update: &PluginUpdate) -> Option<&PluginRouting> {

@@ -10,7 +10,8 @@ use oncue_core::names::{PluginName, QueueName};
 
 pub(super) use self::alarm::{check_all_subscriptions, check_subscriptions};
 pub(super) use self::manifests::{
-    routing_addition, routing_loss, stage_waiting_bindings, with_manifest_routing,
+    manifest_definitions, routing_addition, routing_loss, stage_waiting_bindings,
+    with_manifest_routing,
 };
 use self::manifests::{subscribe_new_queues, subscribe_waiting};
 pub(super) use self::rows::recover_exchanges;

@@ -1,0 +1,64 @@
+//! Keeps the right `define-exchange` from removing or restoring routes that the caller may not add.
+//!
+//! An alternate exchange and the list of subscribers decide who receives an exchange's messages, as
+//! its bindings do.
+
+use oncue_access::identity::{ExchangeRight, Right};
+use oncue_core::definition::Pattern;
+use oncue_core::exchange::{ExchangeDefinition, ExchangeName};
+
+use crate::error::Result;
+use crate::session::Session;
+
+impl Session {
+    /// Checks the rights to remove each route of the exchange `name` that its new definition lacks.
+    pub(super) fn check_removals(
+        &self,
+        name: &ExchangeName,
+        definition: &ExchangeDefinition,
+        subscribers: &[Pattern],
+    ) -> Result<()> {
+        let Ok(old) = self.handle().exchanges().get(name) else {
+            return Ok(());
+        };
+        // An auto-delete exchange loses all its routes with its last binding.
+        let loses_all = definition.auto_delete && !old.auto_delete;
+        let is_kept = |old: &String| !loses_all && subscribers.iter().any(|it| it.as_str() == old);
+        let alternate = (old.alternate.as_ref())
+            .filter(|old| loses_all || definition.alternate.as_ref() != Some(old));
+        self.check_routes(name, alternate, !old.subscribers.iter().all(is_kept))
+    }
+
+    /// Checks the rights to remove the routes of the exchange `name`, and to add those with which a
+    /// plugin's manifest would create it again.
+    pub(super) async fn check_routes_of_deletion(&self, name: &ExchangeName) -> Result<()> {
+        let exchanges = self.handle().exchanges();
+        // A built-in exchange cannot be deleted at all, which is the better error.
+        if name.is_reserved() || self.identity().role.gives(Right::Define) {
+            return Ok(());
+        }
+        let Ok(old) = exchanges.get(name) else {
+            return Ok(());
+        };
+        self.check_routes(name, old.alternate.as_ref(), !old.subscribers.is_empty())?;
+        for listed in exchanges.in_manifests(name.clone()).await? {
+            let alternate = listed.definition.alternate.as_ref();
+            self.check_routes(name, alternate, !listed.subscribers.is_empty())?;
+        }
+        Ok(())
+    }
+
+    fn check_routes(
+        &self,
+        name: &ExchangeName,
+        alternate: Option<&ExchangeName>,
+        has_subscribers: bool,
+    ) -> Result<()> {
+        if has_subscribers || alternate.is_some() {
+            self.require_on_exchange(ExchangeRight::Subscribe, name)?;
+        }
+        alternate.map_or(Ok(()), |it| {
+            self.require_on_exchange(ExchangeRight::Publish, it)
+        })
+    }
+}
