@@ -131,7 +131,7 @@ func runMain()
 //go:wasmexport oncue:handler/on-message@0.1.0#handle
 func onMessage(handle uint32) (address uint32) {
 	abi.HandlerCalls++
-	abi.HasReturned, abi.LateError = false, nil
+	abi.Unreported = nil
 	if !hasRunMain {
 		hasRunMain = true
 		runMain()
@@ -144,12 +144,11 @@ func onMessage(handle uint32) (address uint32) {
 	if err == nil {
 		err = handler(&Message{handle})
 	}
-	abi.HasReturned = true
 	if err == nil {
 		err = awaitUnfinishedWork()
 	}
 	if err == nil {
-		err = abi.LateError
+		err = abi.Unreported
 	}
 	messageDrop(handle)
 	dropReceived()

@@ -203,13 +203,13 @@ func (t transaction) Commit() error {
 	return nil
 }
 
-var errAbandoned = errors.New("the handler returned with an open Tx, which its context then " +
-	"rolled back; call Commit or Rollback")
+var errAbandoned = errors.New("a Tx was rolled back because its context ended; call Commit or " +
+	"Rollback before the context is cancelled or times out")
 
 func (t transaction) Rollback() error {
 	// When a context ends, as after "defer cancel()", database/sql rolls back from this goroutine.
-	if abi.HasReturned && bytes.Contains(debug.Stack(), []byte("database/sql.(*Tx).awaitDone")) {
-		abi.LateError = errAbandoned
+	if bytes.Contains(debug.Stack(), []byte("database/sql.(*Tx).awaitDone")) {
+		abi.Unreported = errAbandoned
 	}
 	sessionLock.Lock()
 	defer sessionLock.Unlock()

@@ -8,11 +8,8 @@ import "unsafe"
 // HandlerCalls counts the host's calls of the handler. Each call is one unit of work.
 var HandlerCalls uint64
 
-// HasReturned reports whether the handler has returned in the current call.
-var HasReturned bool
-
-// LateError fails the current call, if it is set after the handler has returned.
-var LateError error
+// Unreported is an error that cannot be returned to the handler. It fails the current call.
+var Unreported error
 
 // List is a list or a string.
 type List struct{ address, length uint32 }
