@@ -17,7 +17,8 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
          CREATE DOMAIN report AS document; CREATE DOMAIN documents AS jsonb[];
          CREATE DOMAIN tenant AS uuid; CREATE DOMAIN tenants AS uuid[];
          CREATE DOMAIN price AS money; CREATE DOMAIN lifetime AS interval;
-         CREATE TABLE offers (price price, lifetime lifetime, label label);
+         CREATE DOMAIN local_time AS timestamp;
+         CREATE TABLE offers (price price, lifetime lifetime, ends local_time);
          GRANT ALL ON offers TO app;
          SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'app'",
     );
@@ -269,13 +270,26 @@ fn a_value_is_not_read_in_another_syntax(scene: &Scene) {
     let insert = |column: &str| format!("INSERT INTO offers ({column}) VALUES ($1)");
     let (amount, document) = (json!("numeric:12.50"), json!(r#"json:"C:\\new""#));
     let amounts = json!(["text:1.5"]);
+    let reused = "INSERT INTO offers (ends) VALUES ($1) RETURNING greatest(now(), $1)";
     for (sql, value, advice) in [
         ("SELECT 100::money - $1", &amount, "$1::numeric::money"),
         ("SELECT $1::money", &json!("float:5"), "$1::numeric::money"),
         ("SELECT $1::money[]", &amounts, "$1::numeric[]::money[]"),
-        (&insert("price"), &json!("text:12.50"), "money"),
+        (&insert("price"), &json!("text:(12.50)"), "money"),
+        (&insert("price"), &json!("json:12.5"), "money"),
+        (&insert("price"), &json!("bytes:[49, 46, 53]"), "money"),
         (&insert("lifetime"), &json!("integer:30"), "a unit"),
         ("SELECT $1::bytea", &document, "as bytes"),
+        (
+            "SELECT $1::bytea[]",
+            &json!(r#"text:{"a\\101"}"#),
+            "as bytes",
+        ),
+        (
+            reused,
+            &json!("text:2026-01-01T10:00:00+05:00"),
+            "UTC offset",
+        ),
         ("SELECT $1::blob", &json!(r"text:a\101b"), "as bytes"),
     ] {
         let report = run(sql, value.clone());

@@ -208,7 +208,10 @@ impl OpenTransaction {
         let types = &reply.parameter_types;
         let base_types = self.base_types(parameters, types).await?;
         let mismatch = match inference::find_mismatch(statement, parameters, &base_types) {
-            None => self.find_mixed_uses(statement, parameters, types).await?,
+            None => {
+                self.find_mixed_uses(statement, parameters, types, &base_types)
+                    .await?
+            }
             found => found,
         };
         if let Some(error) = mismatch {

@@ -71,7 +71,10 @@ fn elements(text: &str) -> impl Iterator<Item = &str> {
 pub(super) fn needs_check(value: &Value) -> bool {
     match value {
         Value::Single(scalar) => {
-            sql_type(scalar).is_some() || is_typed_text(scalar) || may_have_escapes(scalar)
+            sql_type(scalar).is_some()
+                || is_typed_text(scalar)
+                || may_have_escapes(scalar)
+                || has_decimal_point(scalar)
         }
         Value::Array(items) => !items.is_empty(),
     }
@@ -119,32 +122,44 @@ pub(super) fn find_mismatch(sql: &str, values: &[Value], inferred: &[u32]) -> Op
 /// Returns an error message if the text of `value`, which is the parameter `number`, means
 /// something else in the syntax of the inferred type. A cast to that type does not help.
 fn misparsed(value: &Value, inferred: u32, number: usize) -> Option<String> {
-    let is_decimal = |text: &str| text.contains('.') && text.parse::<f64>().is_ok();
-    let has_point = |scalar: &Scalar| match scalar {
-        Scalar::Float(_) => true,
-        Scalar::Numeric(text) | Scalar::Text(text) => elements(text).any(is_decimal),
-        _ => false,
-    };
     let mut scalars = scalars(value).iter();
-    if MONEY_TYPES.contains(&inferred) && scalars.any(has_point) {
+    if MONEY_TYPES.contains(&inferred) && scalars.any(has_decimal_point) {
         let suffix = if inferred == MONEY_TYPES[0] { "" } else { "[]" };
         return Some(format!(
             "PostgreSQL reads parameter ${number} as money in this statement, and some values of \
-             lc_monetary make it ignore the decimal point; write \
-             ${number}::numeric{suffix}::money{suffix}"
+             lc_monetary make it ignore the decimal point; write ${number}::numeric{suffix} for a \
+             factor or a divisor, or ${number}::numeric{suffix}::money{suffix} for an amount"
         ));
     }
-    // A string for an array is the array's text form, which needs its backslashes.
-    let is_binary = match value {
-        Value::Single(_) => inferred == BINARY_TYPES[0],
-        Value::Array(_) => BINARY_TYPES.contains(&inferred),
+    let has_escapes = match value {
+        // In the text form of an array, each backslash of an element is doubled.
+        Value::Single(Scalar::Text(array)) if inferred == BINARY_TYPES[1] => {
+            array.matches(r"\\").count() > array.matches(r#""\\x"#).count()
+        }
+        _ => BINARY_TYPES.contains(&inferred) && scalars.any(may_have_escapes),
     };
-    (is_binary && scalars.any(may_have_escapes)).then(|| {
+    has_escapes.then(|| {
         format!(
             "parameter ${number} is text, but PostgreSQL reads it as bytea in this statement, \
              which would interpret its backslashes; pass it as bytes"
         )
     })
+}
+
+/// Returns whether `scalar` is sent as a number with a decimal point and no currency symbol.
+fn has_decimal_point(scalar: &Scalar) -> bool {
+    let is_decimal = |text: &str| {
+        let is_numeric = |it: char| it.is_ascii_digit() || "+-.()eE \"".contains(it);
+        text.contains('.') && text.chars().all(is_numeric)
+    };
+    match scalar {
+        Scalar::Float(_) => true,
+        Scalar::Numeric(text) | Scalar::Text(text) | Scalar::Json(text) => {
+            elements(text).any(is_decimal)
+        }
+        Scalar::Bytes(bytes) => str::from_utf8(bytes).is_ok_and(is_decimal),
+        _ => false,
+    }
 }
 
 /// Returns whether `scalar` is text that could change if it is read as `bytea`. All JSON counts, so

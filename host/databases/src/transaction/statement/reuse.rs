@@ -23,12 +23,14 @@ const TIME_ZONE_BYTES: usize = 512;
 
 impl OpenTransaction {
     /// Returns an error if `statement`, which has just run with the parameter types `inferred`,
-    /// reuses a timestamp as several types. The caller must then abort the transaction.
+    /// reuses a timestamp as several types. The caller must then abort the transaction. `base_types`
+    /// is `inferred` with its domains resolved.
     pub(super) async fn find_mixed_uses(
         &mut self,
         statement: &str,
         values: &[Value],
         inferred: &[u32],
+        base_types: &[u32],
     ) -> Result<Option<SqlError>, Failure> {
         let is_zoned = |(value, type_oid): (&Value, &u32)| {
             !TEXT_TYPES.contains(type_oid) && scalars(value).iter().any(has_offset)
@@ -48,7 +50,8 @@ impl OpenTransaction {
             only_shifts,
         } = separate(statement, &chosen);
         // Once the offset is gone, no use may be taken on trust, except for a sum in UTC.
-        let zoneless = (unchecked.into_iter()).filter(|at| ZONELESS_TYPES.contains(&inferred[*at]));
+        let zoneless =
+            (unchecked.into_iter()).filter(|at| ZONELESS_TYPES.contains(&base_types[*at]));
         let is_utc = |at: &usize| scalars(&values[*at]).iter().all(is_in_utc);
         if let Some(at) = zoneless.min_by_key(is_utc)
             && !(only_shifts && is_utc(&at) && self.is_session_in_utc().await?)
