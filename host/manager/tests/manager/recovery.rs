@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
-use oncue_manager::contract::port::Got;
+use oncue_manager::contract::port::{GetOptions, Got};
 use oncue_manager::tasks::TaskSession;
 
 use crate::gated::{Run, gated, kill, plainly, start_again};
 use crate::rig::Rig;
 use crate::trigger_types::outside_get;
-use crate::values::{Pairs, plain, trapped};
+use crate::values::{Pairs, name, plain, trapped};
 
 fn serve(rig: &mut Rig, attributes: Pairs<'_>) {
     rig.plugin("echo", &[], &[("echo", attributes)]);
@@ -122,7 +122,11 @@ fn among_several_in_flight_only_the_one_suspect_is_charged_and_the_others_become
 
 fn serve_east_and_west(rig: &mut Rig) {
     let queues: &[(&str, Pairs<'_>)] = &[("east", &[]), ("west", &[("delivery", "fifo")])];
-    rig.trigger_plugin("both", &[("grants.put", "west")], queues);
+    rig.trigger_plugin(
+        "both",
+        &[("grants.put", "west"), ("grants.get", "west")],
+        queues,
+    );
 }
 
 /// Two queues of 1, 2, 3 after a kill with the first message of each in flight. The task of `east`
@@ -209,6 +213,23 @@ fn a_consumer_that_waits_behind_a_suspect_gets_it_when_its_turn_comes() {
         handle.messages().body(&leased[0].message.body).unwrap(),
         "1"
     );
+}
+
+#[test]
+fn a_handlers_get_behind_a_suspect_waits_instead_of_finding_the_queue_empty() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut rig, east) = killed_at_work(&directory);
+    assert_eq!(work_off(&mut rig, "west"), [""; 0]);
+    let mut get = Box::pin(east.get(GetOptions {
+        queue: Some(name("west")),
+        ..Default::default()
+    }));
+    assert!(rig.poll(&mut get).is_none());
+    let_seconds_pass(&mut rig, 5);
+    let Ok(Got::Message(got)) = rig.ask(get) else {
+        panic!("the queue has messages");
+    };
+    assert_eq!(rig.handle.messages().body(&got.message.body).unwrap(), "1");
 }
 
 #[test]

@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use oncue_core::channel::envelope;
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::target::Wanted;
-use oncue_store::{Browse, Page, Select};
+use oncue_store::{Browse, MessageState, Page, Select};
 
 use super::session::LiveSession;
 use super::shared_limits::has_room_for_get;
@@ -21,6 +22,9 @@ use crate::tasks::target::TargetGate;
 
 /// The maximum number of messages per page when a handler browses a queue.
 const MAX_BROWSE: u32 = 100;
+
+/// How often a get checks whether the retry that blocks its queue after a crash has ended.
+const SUSPECT_POLL: Duration = Duration::from_millis(20);
 
 impl LiveSession {
     pub(super) async fn get_live(&self, options: GetOptions) -> Result<Got, PortError> {
@@ -36,14 +40,20 @@ impl LiveSession {
             self.pipeline.lock_namespace_after(self, conflicts).await;
         }
         let wait = options.wait.unwrap_or(0).min(MAX_WAIT);
-        let limit = std::time::Duration::from_millis(wait);
-        let answer = if wait == 0 {
+        let limit = Duration::from_millis(wait);
+        let is_input = self.spec.component.style.works_the_queue() && *queue == self.spec.queue;
+        let has_suspect = || !is_input && self.shared.store.has_suspect_in_flight();
+        let had_suspect = has_suspect();
+        let mut answer = if wait == 0 {
             self.try_get(&queue_state, &options)
         } else {
             let waiting = self.get_waiting(&queue_state, &options);
             let got = self.shared.clock.timeout(limit, waiting).await;
             got.unwrap_or(Ok(Got::Empty))
         };
+        if matches!(answer, Ok(Got::Empty)) && (had_suspect || has_suspect()) {
+            answer = Box::pin(self.get_behind_suspect(&queue_state, &options)).await;
+        }
         self.report_first_get();
         if matches!(answer, Ok(Got::Empty))
             && (options.id.is_some() || options.correlation_id.is_some())
@@ -98,6 +108,52 @@ impl LiveSession {
                 () = stop => {}
             }
         }
+    }
+
+    /// Repeats a get that found nothing while another message was being retried after a crash.
+    ///
+    /// Such messages are delivered one at a time, and block their queues meanwhile. The get waits
+    /// for its turn, because the handler would otherwise commit work that assumes an empty queue.
+    #[cold]
+    async fn get_behind_suspect(
+        &self,
+        queue_state: &Arc<QueueState>,
+        options: &GetOptions,
+    ) -> Result<Got, PortError> {
+        loop {
+            let is_retrying = || self.shared.store.has_suspect_in_flight();
+            let was_retrying = is_retrying();
+            let has_suspect = self.has_ready_suspect(&queue_state.name, options)?;
+            match self.try_get(queue_state, options)? {
+                Got::Empty if has_suspect && (was_retrying || is_retrying()) => {}
+                answer => return Ok(answer),
+            }
+            self.shared.clock.sleep(SUSPECT_POLL).await;
+        }
+    }
+
+    /// Returns whether the get could select a message that was in flight during a crash.
+    fn has_ready_suspect(&self, queue: &QueueName, get: &GetOptions) -> Result<bool, PortError> {
+        let (store, now) = (&self.shared.store, self.shared.now());
+        let candidates = match get.id {
+            Some(id) => Vec::from_iter(store.find(queue, id)?),
+            None => {
+                let browse = Browse {
+                    queue: queue.clone(),
+                    cursor: None,
+                    max: MAX_BROWSE as usize,
+                    now,
+                    ready_only: true,
+                };
+                store.browse(&browse)?.messages
+            }
+        };
+        Ok(candidates.iter().any(|found| {
+            let (wanted, header) = (&get.correlation_id, &found.message.header);
+            found.state == MessageState::Ready
+                && found.message.attempts.interrupted_count > 0
+                && (get.id.is_some() || wanted.is_none() || *wanted == header.correlation_id)
+        }))
     }
 
     fn try_get(
