@@ -59,12 +59,12 @@ impl Client {
             Bounded::new(body, MAX_BODY, over).boxed_unsync()
         });
         let (connection, mut response) = self.exchange(&route, request, times).await?;
-        remove_overridden_length(response.headers_mut());
         let has_body = !response.body().is_end_stream();
-        check_size(response.headers(), has_body)?;
         if has_body {
             check_transfer_coding(response.headers())?;
         }
+        remove_overridden_length(response.headers_mut());
+        check_size(response.headers(), has_body)?;
         let busy = Busy {
             connection,
             idle_time: pool::idle_time(response.headers()),
@@ -158,14 +158,21 @@ fn remove_overridden_length(headers: &mut HeaderMap) {
 ///
 /// hyper decodes only a final `chunked`. The guest never sees this header, so it would not know
 /// that the body is still encoded.
+///
+/// Also rejects `identity` alone together with a `Content-Length`. hyper would ignore the length
+/// and read until the connection closes, so a truncated body would look complete.
 fn check_transfer_coding(headers: &HeaderMap) -> Result<()> {
     let values = headers.get_all(TRANSFER_ENCODING).into_iter();
-    let unsupported = values
+    let mut codings = values
         .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
         .map(<[u8]>::trim_ascii)
         .skip_while(|coding| coding.is_empty() || coding.eq_ignore_ascii_case(b"identity"))
-        .find(|coding| !coding.eq_ignore_ascii_case(b"chunked"));
-    let Some(coding) = unsupported else {
+        .peekable();
+    let ignores_length = codings.peek().is_none()
+        && headers.contains_key(TRANSFER_ENCODING)
+        && headers.contains_key(CONTENT_LENGTH);
+    let unsupported = codings.find(|coding| !coding.eq_ignore_ascii_case(b"chunked"));
+    let Some(coding) = unsupported.or(ignores_length.then_some(b"identity")) else {
         return Ok(());
     };
     let coding = String::from_utf8_lossy(coding).into_owned();
@@ -253,6 +260,11 @@ mod tests {
             let checked = check_transfer_coding(&headers);
             let refused = matches!(checked, Err(Error::HttpResponseTransferCoding(_)));
             assert_eq!(refused, is_refused, "{codings}");
+            headers.insert(CONTENT_LENGTH, 3_u64.into());
+            assert_eq!(
+                check_transfer_coding(&headers).is_ok(),
+                codings == "Chunked"
+            );
         }
     }
 
