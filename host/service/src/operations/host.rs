@@ -5,7 +5,9 @@ use std::sync::Arc;
 use oncue_access::audit::{AuditEntries, AuditQuery};
 use oncue_access::identity::{Identity, Right};
 use oncue_api_types::{AlarmsView, TargetsView};
+use oncue_core::code::Code;
 use oncue_core::names::{QueueName, TargetName};
+use oncue_manager::ApiError;
 use oncue_manager::contract::channel::ChannelsView;
 use oncue_manager::contract::cluster::Member;
 use oncue_manager::contract::hosts::HostsView;
@@ -19,7 +21,7 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 use super::facet::facet;
 use crate::doctor::Finding;
-use crate::error::{Result, internal};
+use crate::error::Result;
 use crate::operation::Operation::*;
 use crate::session::Subject::*;
 use crate::session::Waiter;
@@ -229,7 +231,8 @@ impl Host<'_> {
         let read = log.read_page(query).await;
         read.map(Some).map_err(|error| {
             tracing::error!("the audit log cannot be read: {error}");
-            internal()
+            let text = format!("the audit log cannot be read: {error}; check the host's disk");
+            ApiError::new(Code::Internal, text)
         })
     }
 }
