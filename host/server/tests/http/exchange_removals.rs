@@ -1,6 +1,7 @@
 //! Removing an exchange's alternate or subscribers needs the rights to add them.
 
 use oncue_access::identity::Grants;
+use oncue_core::definition::QueuePatch;
 use oncue_manager::contract::plugin::PluginDefinitions;
 use oncue_manager::contract::routing::ExchangeAttributes;
 use serde_json::json;
@@ -42,7 +43,10 @@ async fn deleting_a_manifests_exchange_needs_the_rights_to_restore_its_subscribe
     let (guarded, made) = start(json!({}), grants).await;
     let listed = json!({"type": "direct", "subscribers": ["audit"]});
     let listed = ExchangeAttributes::parse(&serde_json::from_value(listed).expect("a table"), None);
-    let mut manifest = PluginDefinitions::default();
+    let mut manifest = PluginDefinitions {
+        queues: vec![("work".parse().expect("a name"), QueuePatch::default())],
+        ..PluginDefinitions::default()
+    };
     manifest.routing.exchanges = vec![("shop".parse().expect("a name"), listed.expect("valid"))];
     install_manifest(&guarded, manifest).await;
     let withdrawal = json!({"subscribers": []});
@@ -51,7 +55,30 @@ async fn deleting_a_manifests_exchange_needs_the_rights_to_restore_its_subscribe
         .await
         .is(200);
     guarded.call(&made[0], "DELETE", SHOP).await.is(403);
+    let auto_delete = || json!({"type": "direct", "auto-delete": true});
+    let set = json!({"exchange": {"shop": auto_delete()}});
+    guarded.json(&made[0], "POST", SETS, set).await.is(403);
+    guarded
+        .json(&made[0], "PUT", SHOP, auto_delete())
+        .await
+        .is(403);
     guarded.call(&made[1], "DELETE", SHOP).await.is(204);
+}
+
+#[tokio::test]
+async fn deleting_an_exchange_that_feeds_anothers_queue_needs_subscribe() {
+    let set = json!({
+        "exchange": {"shop": {"type": "fanout"}},
+        "binding": [{"exchange": "shop", "queue": "a"}],
+    });
+    let grants = [&[][..], &["shop"], &[]].map(|subscribe| Grants {
+        define: Vec::new(),
+        ..definer(&[], subscribe)
+    });
+    let (guarded, made) = start(set, grants).await;
+    let path = format!("{SHOP}?force=true");
+    guarded.call(&made[0], "DELETE", &path).await.is(403);
+    guarded.call(&made[1], "DELETE", &path).await.is(204);
 }
 
 #[tokio::test]

@@ -191,6 +191,9 @@ impl Definitions<'_> {
         set.creator = self.exchanges().creator();
         let work = async {
             self.check_topology(&set)?;
+            for (name, it) in &set.topology.exchanges {
+                self.check_auto_delete(name, &it.definition).await?;
+            }
             for (queue, _) in &set.queues {
                 self.require(Right::Define, queue)?;
             }

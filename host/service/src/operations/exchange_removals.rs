@@ -5,7 +5,7 @@
 
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_core::definition::Pattern;
-use oncue_core::exchange::{ExchangeDefinition, ExchangeName};
+use oncue_core::exchange::{Binding, Destination, ExchangeDefinition, ExchangeName};
 
 use crate::error::Result;
 use crate::session::Session;
@@ -21,26 +21,45 @@ impl Session {
         let Ok(old) = self.handle().exchanges().get(name) else {
             return Ok(());
         };
-        // An auto-delete exchange loses all its routes with its last binding.
-        let loses_all = definition.auto_delete && !old.auto_delete;
-        let is_kept = |old: &String| !loses_all && subscribers.iter().any(|it| it.as_str() == old);
-        let alternate = (old.alternate.as_ref())
-            .filter(|old| loses_all || definition.alternate.as_ref() != Some(old));
+        let is_kept = |old: &String| subscribers.iter().any(|it| it.as_str() == old);
+        let alternate = (old.alternate.as_ref()).filter(|_| old.alternate != definition.alternate);
         self.check_routes(name, alternate, !old.subscribers.iter().all(is_kept))
+    }
+
+    /// Checks the rights to delete the exchange `name` if `definition` turns on auto-delete. The
+    /// caller could otherwise delete the exchange by removing its last binding.
+    pub(super) async fn check_auto_delete(
+        &self,
+        name: &ExchangeName,
+        definition: &ExchangeDefinition,
+    ) -> Result<()> {
+        let old = self.handle().exchanges().get(name);
+        if definition.auto_delete && old.is_ok_and(|old| !old.auto_delete) {
+            self.check_bindings_of_exchange(name, false)?;
+            self.check_routes_of_deletion(name).await?;
+        }
+        Ok(())
     }
 
     /// Checks the rights to remove the routes of the exchange `name`, and to add those with which a
     /// plugin's manifest would create it again.
     pub(super) async fn check_routes_of_deletion(&self, name: &ExchangeName) -> Result<()> {
-        let exchanges = self.handle().exchanges();
+        let (exchanges, identity) = (self.handle().exchanges(), self.identity());
         // A built-in exchange cannot be deleted at all, which is the better error.
-        if name.is_reserved() || self.identity().role.gives(Right::Define) {
+        if name.is_reserved() || identity.role.gives(Right::Define) {
             return Ok(());
         }
         let Ok(old) = exchanges.get(name) else {
             return Ok(());
         };
-        self.check_routes(name, old.alternate.as_ref(), !old.subscribers.is_empty())?;
+        // A caller that may delete a destination can remove its bindings anyway.
+        let is_foreign = |binding: &Binding| match &binding.destination {
+            Destination::Queue(queue) => !identity.may_on(Right::Define, queue),
+            Destination::Exchange(it) => !identity.may_on_exchange(ExchangeRight::Define, it),
+        };
+        let has_subscribers =
+            !old.subscribers.is_empty() || exchanges.count_bindings(name, &is_foreign) > 0;
+        self.check_routes(name, old.alternate.as_ref(), has_subscribers)?;
         for listed in exchanges.in_manifests(name.clone()).await? {
             let alternate = listed.definition.alternate.as_ref();
             self.check_routes(name, alternate, !listed.subscribers.is_empty())?;

@@ -131,7 +131,10 @@ impl Exchanges<'_> {
         definition: ExchangeDefinition,
         subscribers: Vec<Pattern>,
     ) -> Result<bool> {
-        let rights = self.check_exchange(&name, &definition, &subscribers);
+        let rights = match self.check_exchange(&name, &definition, &subscribers) {
+            Ok(()) => self.check_auto_delete(&name, &definition).await,
+            refused => refused,
+        };
         let change = RoutingChange::Define(name, definition, subscribers);
         self.change(DefineExchange, change, rights).await
     }
