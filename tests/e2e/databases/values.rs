@@ -277,7 +277,7 @@ fn a_value_is_not_read_in_another_syntax(scene: &Scene) {
         ("SELECT $1::money[]", &amounts, "$1::numeric[]::money[]"),
         (&insert("price"), &json!("text:(12.50)"), "money"),
         (&insert("price"), &json!("json:12.5"), "money"),
-        (&insert("price"), &json!("bytes:[49, 46, 53]"), "money"),
+        (&insert("price"), &json!("bytes:[49, 46, 53, 10]"), "money"),
         (&insert("lifetime"), &json!("integer:30"), "a unit"),
         ("SELECT $1::bytea", &document, "as bytes"),
         (

@@ -157,7 +157,7 @@ fn has_decimal_point(scalar: &Scalar) -> bool {
         Scalar::Numeric(text) | Scalar::Text(text) | Scalar::Json(text) => {
             elements(text).any(is_decimal)
         }
-        Scalar::Bytes(bytes) => str::from_utf8(bytes).is_ok_and(is_decimal),
+        Scalar::Bytes(bytes) => str::from_utf8(bytes).is_ok_and(|it| elements(it).any(is_decimal)),
         _ => false,
     }
 }

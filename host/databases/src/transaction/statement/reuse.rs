@@ -23,8 +23,8 @@ const TIME_ZONE_BYTES: usize = 512;
 
 impl OpenTransaction {
     /// Returns an error if `statement`, which has just run with the parameter types `inferred`,
-    /// reuses a timestamp as several types. The caller must then abort the transaction. `base_types`
-    /// is `inferred` with its domains resolved.
+    /// reuses a timestamp as several types. The caller must then abort the transaction.
+    /// `base_types` is `inferred` with its domains resolved.
     pub(super) async fn find_mixed_uses(
         &mut self,
         statement: &str,
