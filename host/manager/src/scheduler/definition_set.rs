@@ -29,6 +29,7 @@ use super::exchanges::with_plan;
 use super::homes::holds::home_fault;
 use super::machines::Machines;
 use super::main_loop::Manager;
+use super::schedules::Schedules;
 use super::staged::{Staged, at_once};
 use super::topology::{NewDeclarations, plan_routing};
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
@@ -73,7 +74,14 @@ impl Manager {
         let channels = &plan.channels;
         let changes = plan_routing(&shared, &mut routing, wanted, &new, channels, &mut faults);
         plan.changes.extend(changes);
-        check_plan(&self.cx, &self.machines, &self.channels, &plan, faults)?;
+        check_plan(
+            &self.cx,
+            &self.machines,
+            &self.channels,
+            &self.schedules,
+            &plan,
+            faults,
+        )?;
         match agreed {
             None => Ok(at_once(plan.changes)),
             Some(agreed) if agreed != plan.changes => Err(ApiError::new(
@@ -178,6 +186,7 @@ fn check_plan(
     cx: &Context,
     machines: &Machines,
     channels: &ChannelTable,
+    schedules: &Schedules,
     plan: &Plan,
     mut faults: Vec<Fault>,
 ) -> Result<(), ApiError> {
@@ -208,7 +217,7 @@ fn check_plan(
         }
         found.extend(find_cycle(name, next));
         found.extend(cron_fault(&cx.catalog, name, definition));
-        found.extend(home_fault(cx, name, definition));
+        found.extend(home_fault(cx, schedules, name, definition));
         found.extend(match plan.declarations.queues.get(name) {
             Some(new) => declared::home_fault_of(&cx.shared, new, definition),
             None => declared::home_fault(&cx.shared, name, definition),

@@ -82,8 +82,14 @@ impl Schedules {
     /// Returns the time of the queue's next scheduled put.
     pub(crate) fn next(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
         let entry = self.entries.get(queue)?;
-        let carried = entry.position.carried().filter(|time| *time > now);
-        carried.or_else(|| entry.timetable.next(entry.position.last.max(now)))
+        entry.timetable.next(entry.position.last.max(now))
+    }
+
+    /// Returns the time of the queue's first run that is due and has not been put.
+    pub(crate) fn overdue(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
+        let entry = self.entries.get(queue)?;
+        let first = entry.position.first_run(&entry.timetable);
+        first.filter(|first| *first <= now)
     }
 
     /// Returns the store changes that reset or delete a schedule's saved progress when the queue's
@@ -118,9 +124,8 @@ impl Schedules {
 
     /// Sets a queue's schedule, or removes it if `schedule` is `None`.
     ///
-    /// Returns true if the existing schedule continues from its last run, because its cron
-    /// expression and time zone are unchanged. Otherwise the new times start now, and an overdue
-    /// run is kept.
+    /// If the cron expression or the time zone changes, the new times start now, and an overdue run
+    /// is kept. Returns whether a run of the existing schedule can still be due.
     pub(crate) fn define(
         &mut self,
         queue: &QueueName,
@@ -134,12 +139,12 @@ impl Schedules {
             self.last_runs.remove(queue);
             return false;
         };
-        let goes_on = known.is_some_and(|known| known.is_of(schedule));
-        if !goes_on {
-            let position = known.map_or(Position::at(now), |known| known.replaced(now));
-            self.restore(queue, schedule, position, now);
+        if known.is_some_and(|known| known.is_of(schedule)) {
+            return true;
         }
-        goes_on
+        let position = known.map_or(Position::at(now), |known| known.replaced(now));
+        self.restore(queue, schedule, position, now);
+        position.carried().is_some()
     }
 
     /// Registers a schedule that continues after the last run recorded in `position`.

@@ -361,7 +361,7 @@ fn an_alarm_whose_attribute_is_taken_away_is_over_at_once() {
 }
 
 #[test]
-fn a_refused_schedule_that_is_altered_is_no_alarm_any_more() {
+fn a_refused_run_stays_an_alarm_until_its_schedule_is_removed() {
     let mut rig = Rig::new();
     let mut events = rig.handle.events();
     let attributes: Pairs<'_> = &[
@@ -373,14 +373,10 @@ fn a_refused_schedule_that_is_altered_is_no_alarm_any_more() {
     wait(&mut rig, 2);
     assert_eq!(reported(&mut events), ["schedule-refused"]);
     alter(&mut rig, &[("schedule", "0 0 1 1 *")]);
-    assert_eq!(reported(&mut events), ["-schedule-refused"]);
-    alter(&mut rig, &[("schedule", "* * * * *")]);
     wait(&mut rig, 2);
+    assert!(reported(&mut events).is_empty());
     alter(&mut rig, &[("schedule", "")]);
-    assert_eq!(
-        reported(&mut events),
-        ["schedule-refused", "-schedule-refused"]
-    );
+    assert_eq!(reported(&mut events), ["-schedule-refused"]);
 }
 
 #[test]

@@ -108,7 +108,7 @@ impl Manager {
         }
         self.check_quota(&queue, batch)?;
         let definition = new_definition(&self.cx.catalog, name, &queue.declaration.attributes());
-        check_queue(&self.cx, &self.channels, name, &definition)?;
+        check_queue(&self.cx, &self.channels, &self.schedules, name, &definition)?;
         *batch.by_token.entry(queue.token.clone()).or_default() += 1;
         let stored = DeclaredRow {
             declaration: queue.declaration,

@@ -70,7 +70,13 @@ impl Manager {
             let definition = new_definition(&self.cx.catalog, &name, &patch);
             let checked = match name.is_reserved() {
                 true => Err(reserved(&name)),
-                false => check_queue(&self.cx, &self.channels, &name, &definition),
+                false => check_queue(
+                    &self.cx,
+                    &self.channels,
+                    &self.schedules,
+                    &name,
+                    &definition,
+                ),
             };
             if let Err(error) = checked {
                 let _ = answer.send(Err(error));
@@ -135,7 +141,13 @@ impl Manager {
         let mut definition = entry.definition.clone();
         definition.alter(patch);
         restore_declared_defaults(&self.shared, &name, patch, &mut definition);
-        check_queue(&self.cx, &self.channels, &name, &definition)?;
+        check_queue(
+            &self.cx,
+            &self.channels,
+            &self.schedules,
+            &name,
+            &definition,
+        )?;
         let (before, after) = (entry.attributes.entries(), definition.resolve().entries());
         let dropped = dropped_parts(&before, &after, |name| patch.sets(name));
         let was_normal = entry.attributes.usage == Usage::Normal;
@@ -174,14 +186,14 @@ impl Manager {
         }
         self.cx.catalog.queues.define(name, definition);
         self.update_memberships(name, now);
-        let (schedule, wall) = (attributes.schedule.as_deref(), self.shared.to_wall(now));
-        let goes_on = self.schedules.define(name, schedule, wall);
+        let schedule = attributes.schedule.as_deref();
+        let goes_on = (self.schedules).redefine(&mut self.cx, name, schedule, now);
         let cx = &mut self.cx;
         if attributes.schedule.is_none() {
             cx.set_queue_alarm(name, Alarm::ScheduleUnserved, None, now);
         }
         if !goes_on {
-            // The schedule changed, so its rejected put is no longer due.
+            // No rejected put is due any longer.
             cx.set_queue_alarm(name, Alarm::ScheduleRefused, None, now);
         }
         if let Some(entry) = self.cx.catalog.queues.get_mut(name) {
@@ -368,6 +380,7 @@ pub(super) fn queue_rows(
 pub(crate) fn check_queue(
     cx: &Context,
     channels: &ChannelTable,
+    schedules: &Schedules,
     name: &QueueName,
     definition: &QueueDefinition,
 ) -> Result<(), ApiError> {
@@ -377,7 +390,7 @@ pub(crate) fn check_queue(
     let mut faults = definition.check_for(stands_in.as_ref().unwrap_or(name));
     faults.extend(cx.catalog.backout_cycle(name, definition));
     faults.extend(cron_fault(&cx.catalog, name, definition));
-    faults.extend(home_fault(cx, name, definition));
+    faults.extend(home_fault(cx, schedules, name, definition));
     faults.extend(declared::home_fault(&cx.shared, name, definition));
     faults.extend(attribute_faults(&cx.catalog, name, definition));
     faults.extend(limit_faults(&cx.shared, name, definition));

@@ -17,6 +17,7 @@ use crate::queues::channel::blocked_groups::any_outgoing_blocker;
 use crate::queues::departed_keys::may_have_trusted_keys;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
+use crate::scheduler::schedules::Schedules;
 use crate::scheduler::task_table::ActiveTask;
 
 /// The maximum number of messages to examine in a transmission queue during a queue move.
@@ -107,6 +108,7 @@ pub(super) fn users_of(cx: &Context, queue: &QueueName) -> Option<String> {
 /// attribute names the queue manager that stores the queue's messages.
 pub(crate) fn home_fault(
     cx: &Context,
+    schedules: &Schedules,
     queue: &QueueName,
     definition: &QueueDefinition,
 ) -> Option<Fault> {
@@ -131,10 +133,16 @@ pub(crate) fn home_fault(
             && (after.home.as_ref()).is_some_and(|home| cx.shared.channels.get(home).is_some()),
         has_puts_under_way: channel.is_some_and(|it| may_carry(cx, &it.queue, queue, |_| true)),
     };
-    let refusal = change.refusal(queue, own).or_else(|| {
-        change
-            .before
-            .and_then(|_| blocked_group_refusal(&cx.shared, queue))
+    let refusal = change.refusal(queue, own).or_else(|| match change.before {
+        Some(_) => blocked_group_refusal(&cx.shared, queue),
+        None => {
+            let is_leaving = change.after.is_some() && after.schedule.is_some();
+            (is_leaving && schedules.overdue(queue, cx.shared.wall()).is_some()).then(|| {
+                "cannot change while a scheduled run is overdue, because the new home would not \
+                 make that run. Let the run be put and handled first, or remove the schedule"
+                    .to_owned()
+            })
+        }
     });
     Some(Fault::new("home", refusal?))
 }

@@ -12,7 +12,6 @@ use oncue_core::message::{Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::schedule::on_clocks_of;
-use oncue_core::time::Timestamp;
 use oncue_store::{MessageState, StoreError};
 
 use super::backouts::wait_for_backouts;
@@ -213,9 +212,7 @@ pub(super) fn check_no_overdue_run(
     entry: &QueueEntry,
 ) -> Result<(), ApiError> {
     let queue = &entry.name;
-    // Searching from the epoch finds the first run that is not complete, even if it is in the past.
-    let first = schedules.next(queue, Timestamp(0));
-    let overdue = first.filter(|first| *first <= shared.wall());
+    let overdue = schedules.overdue(queue, shared.wall());
     let (Some(first), Some(schedule)) = (overdue, &entry.attributes.schedule) else {
         return Ok(());
     };

@@ -5,7 +5,7 @@ use std::task::Poll;
 use oncue_core::alarm::Alarm;
 use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
-use oncue_core::schedule::{IN_TIME, Missed, Overlap, Position};
+use oncue_core::schedule::{IN_TIME, Missed, Overlap, Position, Schedule};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Put, RecordKind, Unit};
 use oncue_store::Browse;
@@ -95,6 +95,31 @@ impl Schedules {
         self.submit(cx, now);
         // Poll again to register the waker, so that completions wake the scheduler.
         self.poll(cx, now);
+    }
+
+    /// Calls [`Self::define`] after a queue's new definition has been committed.
+    ///
+    /// A put that was in progress when that commit began may have been refused since. Its run is
+    /// then overdue, but the committed position lacks it, so this stores the position again.
+    pub(in crate::scheduler) fn redefine(
+        &mut self,
+        cx: &mut Context,
+        queue: &QueueName,
+        schedule: Option<&Schedule>,
+        now: Timestamp,
+    ) -> bool {
+        self.poll(cx, now);
+        let goes_on = self.define(queue, schedule, cx.shared.to_wall(now));
+        if let Some(entry) = self.entries.get(queue)
+            && entry.look.is_some()
+            && entry.position.carried().is_some()
+        {
+            drop(cx.shared.store.commit(Unit {
+                records: vec![row(RecordKind::Host, &row_name(queue), &entry.position)],
+                ..Unit::default()
+            }));
+        }
+        goes_on
     }
 
     fn submit(&mut self, cx: &mut Context, now: Timestamp) {

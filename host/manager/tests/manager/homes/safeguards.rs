@@ -182,6 +182,18 @@ fn a_queue_does_not_move_away_from_an_overdue_scheduled_run() {
 }
 
 #[test]
+fn a_queue_gets_no_other_home_while_a_scheduled_run_is_overdue() {
+    for is_overdue in [false, true] {
+        let mut rig = Rig::new();
+        rig.define("q", &[("schedule", "0 * * * *")]);
+        pause(&mut rig, true);
+        rig.advance(if is_overdue { 3_600_000 } else { 1_000 });
+        let changed = rig.try_define("q", &[("home", "paris")]);
+        assert_eq!(changed.is_err(), is_overdue, "{changed:?}");
+    }
+}
+
+#[test]
 fn a_paused_new_home_does_not_make_a_run_from_before_the_move() {
     let mut net = Net::new();
     net.at[B].define("q", &[("schedule", "0 * * * *")]);

@@ -130,6 +130,36 @@ fn a_change_of_times_keeps_an_overdue_run_and_adds_none() {
     }
 }
 
+#[test]
+fn a_change_of_times_keeps_a_run_that_is_refused_meanwhile() {
+    let (mut rig, store) = Rig::faulty();
+    rig.define(
+        "q",
+        &[
+            ("schedule", "0 * * * *"),
+            ("trigger", "none"),
+            ("max-depth", "1"),
+        ],
+    );
+    rig.put("q", "fills the queue");
+    store.stall();
+    let due = rig.queue("q").next_scheduled.expect("a run");
+    rig.advance(due.since(rig.handle.now()));
+    let (handle, yearly) = (
+        rig.handle.clone(),
+        queue_patch(&[("schedule", "0 0 1 6 *")]),
+    );
+    let mut alter = Box::pin(handle.queues().alter(name("q"), yearly));
+    assert!(rig.poll(&mut alter).is_none());
+    rig.settle();
+    store.resume();
+    rig.ask(alter).unwrap();
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.define("q", &[("max-depth", "2")]);
+    (0..3).for_each(|_| rig.advance(1_000));
+    assert_eq!(rig.depth("q"), 2);
+}
+
 /// Gives "q" an hourly schedule that skips late runs, and waits until its first run is skipped.
 fn skip_a_refused_run(rig: &mut Rig) {
     let schedule = serde_json::json!({"cron": "0 * * * *", "missed": "skip", "body": "tick"});
