@@ -36,14 +36,18 @@ impl Session {
         let old = self.handle().exchanges().get(name);
         if definition.auto_delete && old.is_ok_and(|old| !old.auto_delete) {
             self.check_bindings_of_exchange(name, false)?;
-            self.check_routes_of_deletion(name).await?;
+            self.check_routes_of_deletion(name, false).await?;
         }
         Ok(())
     }
 
     /// Checks the rights to remove the routes of the exchange `name`, and to add those with which a
-    /// plugin's manifest would create it again.
-    pub(super) async fn check_routes_of_deletion(&self, name: &ExchangeName) -> Result<()> {
+    /// plugin's manifest would create it again. With `if_unused`, a deletion removes no bindings.
+    pub(super) async fn check_routes_of_deletion(
+        &self,
+        name: &ExchangeName,
+        if_unused: bool,
+    ) -> Result<()> {
         let (exchanges, identity) = (self.handle().exchanges(), self.identity());
         // A built-in exchange cannot be deleted at all, which is the better error.
         if name.is_reserved() || identity.role.gives(Right::Define) {
@@ -57,8 +61,8 @@ impl Session {
             Destination::Queue(queue) => !identity.may_on(Right::Define, queue),
             Destination::Exchange(it) => !identity.may_on_exchange(ExchangeRight::Define, it),
         };
-        let has_subscribers =
-            !old.subscribers.is_empty() || exchanges.count_bindings(name, &is_foreign) > 0;
+        let has_subscribers = !old.subscribers.is_empty()
+            || (!if_unused && exchanges.count_bindings(name, &is_foreign) > 0);
         self.check_routes(name, old.alternate.as_ref(), has_subscribers)?;
         for listed in exchanges.in_manifests(name.clone()).await? {
             let alternate = listed.definition.alternate.as_ref();

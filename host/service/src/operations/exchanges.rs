@@ -145,7 +145,7 @@ impl Exchanges<'_> {
         let rights = rights.and_then(|()| self.check_exchange_change(name));
         let rights = rights.and_then(|()| self.check_bindings_of_exchange(name, if_unused));
         let rights = match rights {
-            Ok(()) => self.check_routes_of_deletion(name).await,
+            Ok(()) => self.check_routes_of_deletion(name, if_unused).await,
             refused => refused,
         };
         let name = name.clone();
