@@ -5,6 +5,8 @@
 //! cursor, or one from another list, is therefore refused instead of returning the wrong page. The
 //! checksum is not a security measure, because a cursor reveals nothing that the list does not.
 
+use crate::checksum::checksum;
+
 /// The separator between a pagination cursor's position and its checksum. It needs no escaping in a
 /// URL and never occurs in a checksum.
 const MARK: char = '~';
@@ -32,15 +34,7 @@ pub fn open<'a>(list: &[&str], cursor: &'a str) -> Option<&'a str> {
 /// Computes a pagination cursor's 32-bit checksum, using FNV-1a. `list` identifies the query being
 /// paginated, and `place` is the position at which the page ended.
 fn check(list: &[&str], place: &str) -> u32 {
-    const START: u64 = 0xcbf2_9ce4_8422_2325;
-    const FACTOR: u64 = 0x0100_0000_01b3;
-    // This byte never occurs in UTF-8, so it separates the parts unambiguously.
-    const END: u8 = 0xff;
-    let parts = list.iter().copied().chain([place]);
-    let bytes = parts.flat_map(|part| part.bytes().chain([END]));
-    let hash = bytes.fold(START, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(FACTOR)
-    });
+    let hash = checksum(list.iter().copied().chain([place]));
     let [a, b, c, d, e, f, g, h] = hash.to_le_bytes();
     u32::from_le_bytes([a ^ e, b ^ f, c ^ g, d ^ h])
 }

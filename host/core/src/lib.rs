@@ -13,6 +13,7 @@ pub mod backout;
 pub mod canary;
 pub mod cause;
 pub mod channel;
+mod checksum;
 pub mod code;
 pub mod cursor;
 pub mod declared;
