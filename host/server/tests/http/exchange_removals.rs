@@ -1,6 +1,6 @@
 //! Removing an exchange's alternate or subscribers needs the rights to add them.
 
-use oncue_access::identity::Grants;
+use oncue_access::identity::{Grants, Role};
 use oncue_core::definition::QueuePatch;
 use oncue_manager::contract::plugin::PluginDefinitions;
 use oncue_manager::contract::routing::ExchangeAttributes;
@@ -93,4 +93,15 @@ async fn concurrent_changes_of_an_exchange_both_apply() {
         assert_eq!(view["alternate"], "amq.fanout");
         assert_eq!(view["internal"], true);
     }
+}
+
+#[tokio::test]
+async fn an_operator_cannot_remove_an_alternate_by_deleting_its_exchange() {
+    let (guarded, admin, made) = Guarded::with(&[("ops", Role::Operator, definer(&[], &[]))]).await;
+    let definition = json!({"type": "direct", "alternate": "amq.fanout"});
+    guarded.json(&admin, "PUT", SHOP, definition).await.is(201);
+    guarded.call(&made[0], "DELETE", SHOP).await.is(403);
+    let removal = json!({"alternate": null});
+    guarded.json(&admin, "PUT", SHOP, removal).await.is(200);
+    guarded.call(&made[0], "DELETE", SHOP).await.is(204);
 }

@@ -50,7 +50,7 @@ impl Session {
     ) -> Result<()> {
         let (exchanges, identity) = (self.handle().exchanges(), self.identity());
         // A built-in exchange cannot be deleted at all, which is the better error.
-        if name.is_reserved() || identity.role.gives(Right::Define) {
+        if name.is_reserved() {
             return Ok(());
         }
         let Ok(old) = exchanges.get(name) else {
@@ -64,6 +64,10 @@ impl Session {
         let has_subscribers = !old.subscribers.is_empty()
             || (!if_unused && exchanges.count_bindings(name, &is_foreign) > 0);
         self.check_routes(name, old.alternate.as_ref(), has_subscribers)?;
+        // Operators may restore a manifest's values.
+        if identity.role.gives(Right::Define) {
+            return Ok(());
+        }
         for listed in exchanges.in_manifests(name.clone()).await? {
             let alternate = listed.definition.alternate.as_ref();
             self.check_routes(name, alternate, !listed.subscribers.is_empty())?;
