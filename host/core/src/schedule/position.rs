@@ -100,7 +100,11 @@ impl Position {
     #[must_use]
     pub fn resumed(self, timetable: &Timetable, now: Timestamp, by: i64) -> Self {
         if let Some(reached) = self.regained(timetable, now, by) {
-            self.done(reached)
+            // The carried run is not among the runs that were put before the clock was set back.
+            Self {
+                carried: self.carried,
+                ..self.done(reached)
+            }
         } else if !holds(timetable, self.last, now) {
             let mut setbacks = self.setbacks;
             setbacks[0] = Some(self.last);
@@ -167,4 +171,23 @@ fn holds(timetable: &Timetable, last: Timestamp, now: Timestamp) -> bool {
     let pause = timetable.next(last).map_or(0, |next| next.since(last));
     was_put(timetable, last)
         && (ahead <= pause || (timetable.has_fixed_times && ahead <= MAX_NOT_REPEATED))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schedule::Schedule;
+
+    #[test]
+    fn a_carried_run_survives_a_clock_that_is_set_back_and_corrected() {
+        const HOUR: u64 = 3_600_000;
+        let hourly = Schedule::parse("0 * * * *").expect("valid").timetable();
+        let changed = Timestamp(101 * HOUR + 1);
+        let position = Position::at(Timestamp(100 * HOUR)).replaced(&hourly, changed);
+        let step = 50 * HOUR as i64;
+        let position = position.resumed(&hourly, Timestamp(51 * HOUR + 1), -step);
+        let position = position.resumed(&hourly, changed, step);
+        assert_eq!(position.last, changed);
+        assert_eq!(position.carried(), Some(Timestamp(101 * HOUR)));
+    }
 }
