@@ -4,7 +4,7 @@
 //! which gets and metrics need too.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Mutex;
@@ -55,7 +55,19 @@ impl Audit {
     /// Waits briefly for delayed entries before the process exits, and logs an error if any will be
     /// lost.
     pub fn close(&self) {
-        if !self.0.writer.flush(FLUSH_TIMEOUT) {
+        let mut is_written = self.0.writer.flush(FLUSH_TIMEOUT);
+        if is_written {
+            let audit = self.clone();
+            let count_missed = move || {
+                let mut open = audit.0.open.lock().unwrap_or_else(PoisonError::into_inner);
+                let missed = audit.write_missed(&mut open);
+                if missed > 0 {
+                    tracing::error!("{missed} entries could not be written to the audit log");
+                }
+            };
+            is_written = self.0.writer.run(0, count_missed) && self.0.writer.flush(FLUSH_TIMEOUT);
+        }
+        if !is_written {
             tracing::error!(
                 "the audit log in \"{directory}\" is incomplete, because its disk has not written \
                  the entries of the last {seconds} s",

@@ -80,3 +80,17 @@ fn only_a_sync_that_outlasts_its_timeout_is_a_hang() {
     audit.sync().expect("synced");
     assert_eq!(audit.hang(), None);
 }
+
+#[test]
+fn a_stop_writes_the_delayed_entries_and_the_number_of_dropped_ones() {
+    let data = tempfile::tempdir().expect("a directory");
+    let audit = Audit::open(data.path()).expect("opened");
+    let release = audit.0.writer.hang();
+    audit.note_host("queue-clear", "delayed");
+    drop(release);
+    audit.close();
+    audit.0.dropped.store(3, Ordering::Relaxed);
+    audit.close();
+    let objects = Vec::from_iter(entries(&audit).iter().map(|it| it["object"].clone()));
+    assert_eq!(objects, ["delayed", "3"]);
+}
