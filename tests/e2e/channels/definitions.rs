@@ -64,6 +64,8 @@ fn a_sender_channel_of_mqsc_carries_messages() {
     paris.says(&alter, 0, "");
     mqsc(&define, 0, "cannot set: token-secret, ca-file");
     paris.put("ORDERS@BERLIN", b"x");
+    let other = format!("{define}\nDELETE CHANNEL(TEST.TO.BERLIN)");
+    mqsc(&other, 4, "would both be the channel");
     mqsc("DISPLAY CHSTATUS(*) WHERE(STATUS EQ STOPPED)", 0, &address);
     mqsc("RESET CHANNEL(BERLIN) SEQNUM(1)", 4, "oncue channel reset");
     mqsc(

@@ -1,9 +1,11 @@
 //! Translates MQSC sender channels. A channel connects to another oncue queue manager, not to IBM
 //! MQ, and is named after that manager.
 
+use std::collections::BTreeMap;
+
 use oncue_api_types::client::ChannelView;
 use oncue_core::quantity::parse_millis;
-use oncue_terminal::exit::Failure;
+use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{items, plain};
 use serde_json::Value;
 
@@ -147,12 +149,40 @@ fn urls(connections: &str) -> Option<String> {
     Some(urls?.join(","))
 }
 
-/// Extracts the remote queue manager's name from an MQ channel name, which is conventionally
-/// `FROM.TO.NAME` or `TO.NAME`.
-pub(super) fn manager_of(name: &str) -> &str {
-    let after = name.rsplit_once(".TO.").map(|(_, after)| after);
-    let after = after.or_else(|| name.strip_prefix("TO."));
-    after.filter(|it| !it.is_empty()).unwrap_or(name)
+/// Splits an MQ channel name, which is conventionally `FROM.TO.NAME` or `TO.NAME`, into `FROM` and
+/// the remote queue manager's name.
+pub(super) fn split_name(name: &str) -> (Option<String>, String) {
+    let split = name.rsplit_once(".TO.").map(|(from, to)| (Some(from), to));
+    let split = split.or_else(|| Some((None, name.strip_prefix("TO.")?)));
+    let (from, to) = split.filter(|it| !it.1.is_empty()).unwrap_or((None, name));
+    (from.map(str::to_owned), to.to_owned())
+}
+
+/// The names of the form `FROM.TO.NAME` that a script has used, as `FROM` by `NAME`.
+#[derive(Default)]
+pub(super) struct UsedNames(BTreeMap<String, String>);
+
+impl UsedNames {
+    /// Fails if the script has already used a different MQ name for the same oncue channel. The
+    /// command would otherwise change a channel that it does not name.
+    pub(super) fn check(&mut self, command: &MqscCommand) -> Result<(), Failure> {
+        let (Some(sender), to) = (&command.sender, &command.name) else {
+            return Ok(());
+        };
+        if command.verb == Verb::Display {
+            return Ok(());
+        }
+        let first = self.0.entry(to.clone()).or_insert_with(|| sender.clone());
+        if first == sender {
+            return Ok(());
+        }
+        let message = format!(
+            "channels \"{first}.TO.{to}\" and \"{sender}.TO.{to}\" would both be the channel to \
+             \"{to}\", because oncue has one channel for each remote queue manager; keep only one \
+             of them in the script"
+        );
+        Err(Failure::new(Exit::Refused, message))
+    }
 }
 
 /// Returns the note that is printed when an MQSC script defines a channel.

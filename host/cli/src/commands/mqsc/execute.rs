@@ -32,6 +32,7 @@ pub(super) struct Executor<'a> {
     purged: BTreeSet<String>,
     /// The kind and name of each object that the script has defined or altered.
     changed: BTreeSet<(String, String)>,
+    channel_names: channels::UsedNames,
 }
 
 impl<'a> Executor<'a> {
@@ -42,6 +43,7 @@ impl<'a> Executor<'a> {
             made: BTreeMap::new(),
             purged: BTreeSet::new(),
             changed: BTreeSet::new(),
+            channel_names: channels::UsedNames::default(),
         }
     }
 
@@ -59,7 +61,9 @@ impl<'a> Executor<'a> {
     /// Fails only if the host is unreachable or the command's outcome is unknown. All other errors
     /// are recorded in the report.
     pub(super) fn run(&mut self, command: &MqscCommand) -> Result<Report, Failure> {
-        let done = self.check_scope(command).and_then(|()| match command.verb {
+        let checked = self.check_scope(command);
+        let checked = checked.and_then(|()| self.channel_names.check(command));
+        let done = checked.and_then(|()| match command.verb {
             Verb::Display => display::run(self.context, command),
             Verb::Define | Verb::Alter => self.define(command),
             Verb::Delete => self.delete(command),

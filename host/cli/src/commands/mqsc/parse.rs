@@ -107,6 +107,8 @@ pub(super) struct MqscCommand {
     pub(super) verb: Verb,
     pub(super) object: Object,
     pub(super) name: String,
+    /// The part `FROM` of a channel's name `FROM.TO.NAME`, which `name` omits.
+    pub(super) sender: Option<String>,
     pub(super) parameters: Vec<Parameter>,
     /// The `WHERE(KEYWORD OPERATOR VALUE)` clause of a `DISPLAY` command.
     pub(super) filter: Option<Filter>,
@@ -181,9 +183,9 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
         let (kind, why) = (object.word().to_owned(), why.to_owned());
         return Ok(Parsed::Foreign { kind, why });
     }
-    let name = match object {
-        Object::Channel => channels::manager_of(&name).to_owned(),
-        _ => name,
+    let (sender, name) = match object {
+        Object::Channel => channels::split_name(&name),
+        _ => (None, name),
     };
     let filter = match rest.iter().position(|one| one.keyword == "WHERE") {
         Some(_) if verb != Verb::Display => {
@@ -194,6 +196,7 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
     };
     check_repeats(&rest)?;
     Ok(Parsed::Command(MqscCommand {
+        sender,
         verb,
         object,
         name,

@@ -228,7 +228,7 @@ fn choose(
     match choice {
         Choice::Replace => translated.replace = true,
         Choice::Like(name) if object == Object::Channel => {
-            translated.like = Some(channels::manager_of(&name).to_owned());
+            translated.like = Some(channels::split_name(&name).1);
         }
         Choice::Like(name) => translated.like = Some(name),
         Choice::Purge => translated.purge = true,
