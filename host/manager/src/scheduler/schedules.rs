@@ -14,7 +14,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::schedule::{Position, Schedule, Timetable};
-use oncue_core::time::Timestamp;
+use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::{Commit, Recovered};
 
@@ -40,6 +40,9 @@ pub(crate) use self::message::message_faults;
 pub use self::message::{MISSED_PROPERTY, PUT_BY, TIME_PROPERTY};
 pub(crate) use self::stored::positions;
 pub(super) use self::untriggered::untriggered_warning;
+
+/// How late a run must be before it is shown as overdue, in milliseconds.
+const OVERDUE_AFTER: Millis = 5_000;
 
 /// One queue's schedule.
 #[derive(Debug)]
@@ -90,6 +93,22 @@ impl Schedules {
         let entry = self.entries.get(queue)?;
         let first = entry.position.first_run(&entry.timetable);
         first.filter(|first| *first <= now)
+    }
+
+    /// Returns a sentence that names the queue's first overdue run, which the time of its next run
+    /// does not show.
+    pub(super) fn overdue_note(
+        &self,
+        shared: &ManagerState,
+        entry: &QueueEntry,
+        now: Timestamp,
+    ) -> Option<String> {
+        let schedule = entry.attributes.schedule.as_ref()?;
+        let limit = Timestamp(shared.to_wall(now).0.saturating_sub(OVERDUE_AFTER));
+        let first = self.overdue(&entry.name, limit);
+        let first = first.filter(|_| entry.attributes.home_elsewhere(&shared.name).is_none())?;
+        let time = oncue_core::schedule::on_clocks_of(schedule.zone, first)?;
+        Some(format!("the scheduled run of {time} is overdue"))
     }
 
     /// Returns the store changes that reset or delete a schedule's saved progress when the queue's

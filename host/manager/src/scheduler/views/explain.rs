@@ -91,6 +91,8 @@ impl Manager {
         view.sentence.extend(self.full_clause(entry));
         view.sentence.extend(self.damage_clause(name));
         view.sentence.extend(self.expiry_clause(name));
+        let overdue = self.schedules.overdue_note(&self.shared, entry, now);
+        view.sentence.extend(overdue.map(|it| format!("; {it}")));
         Ok(view)
     }
 

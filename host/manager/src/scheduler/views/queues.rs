@@ -116,6 +116,8 @@ impl Manager {
         let may_wait = self.cx.consumed.may_wait(entry, declaration)
             && self.stalls.missed_for(self.cx.ran, &entry.name).is_none();
         let stalled_for = self.stalls.duration(self.cx.ran, &entry.name);
+        let mut warnings = queue_warnings(catalog, entry, unserved);
+        warnings.extend(self.schedules.overdue_note(&self.shared, entry, now));
         QueueView {
             name: entry.name.clone(),
             depth: u64::try_from(entry.counts.depth()).unwrap_or(0),
@@ -137,7 +139,7 @@ impl Manager {
             stalled_for: stalled_for.filter(|_| !may_wait),
             alarms: queue_alarms(&self.cx, entry),
             next_scheduled: self.schedules.next_here(&self.shared, entry, now),
-            warnings: queue_warnings(catalog, entry, unserved),
+            warnings,
             unserved: unserved_reason.as_ref().map(reason_code),
             next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),
             failures: self.shared.failures_of(&entry.name, &entry.counts),
