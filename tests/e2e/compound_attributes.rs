@@ -113,3 +113,30 @@ fn a_table_in_braces_is_refused_on_the_command_line() {
         assert!(said.contains("KEY=VALUE"), "{said}");
     }
 }
+
+#[test]
+fn concurrent_changes_of_different_parts_all_apply() {
+    let home = Dirs::new();
+    let host = home.start();
+    host.define("q", json!({"trigger": "none", "schedule": "@daily"}));
+    std::thread::scope(|scope| {
+        for key in 0..8 {
+            let host = &host;
+            // The process does not exist yet.
+            scope.spawn(move || {
+                run(
+                    host,
+                    &format!("process define p component=c config.{key}=v"),
+                )
+            });
+            scope.spawn(move || run(host, &format!("queue alter q schedule.properties.k{key}=v")));
+        }
+    });
+    let (_, process, _) = oncue(&host, &["process", "show", "p", "-o", "json"]);
+    let process: serde_json::Value = serde_json::from_str(&process).expect("JSON");
+    let queue = host.queue("q");
+    let schedule = &queue["attributes"]["schedule"];
+    for table in [&process["attributes"]["config"], &schedule["properties"]] {
+        assert_eq!(table.as_object().expect("a table").len(), 8, "{table}");
+    }
+}

@@ -155,7 +155,7 @@ codes! {
     InvalidName = "invalid-name", Invalid;
     /// The size, count or duration cannot be parsed.
     InvalidQuantity = "invalid-quantity", Invalid;
-    /// The definitions changed between previewing the changes and applying them.
+    /// The definitions changed between reading or previewing them and applying a change.
     DefinitionsChanged = "definitions-changed", Conflict;
     /// Names that start with `oncue.` are reserved for the manager.
     ReservedName = "reserved-name", Refused;

@@ -1,19 +1,25 @@
 //! Changes to one part of a compound attribute, such as `schedule.cron=...` or `config.KEY=...`.
 //!
 //! The host takes such an attribute as a whole, so the command reads the present value and sends it
-//! back with the part changed.
+//! back with the part changed. A precondition keeps it from undoing a concurrent change.
 
 use std::collections::BTreeMap;
 
 use oncue_core::code::Code;
-use oncue_core::definition::{Fault, Raw, dropped_parts_prefix, split_part, with_part};
+use oncue_core::definition::{
+    Fault, Precondition, Raw, dropped_parts_prefix, split_part, with_part,
+};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::at;
 use serde_json::{Value, json};
 
 use super::Context;
 use crate::args::attributes::{AttributeOwner, Attributes};
-use crate::client::Request;
+use crate::client::{HttpResponse, Request};
+
+/// The maximum number of attempts to change a part. An attempt fails only if another client's
+/// change succeeded, so this many commands can run at once.
+const ATTEMPTS: u32 = 100;
 
 /// The body of a `define` or `alter` request.
 pub(super) struct DefinitionPatch {
@@ -21,14 +27,43 @@ pub(super) struct DefinitionPatch {
     /// The names of the attributes that the user changed only in part. For example,
     /// `schedule.cron=...` changes part of `schedule`.
     by_parts: Vec<&'static str>,
+    /// The values from which those attributes were built.
+    precondition: Precondition,
 }
 
 impl DefinitionPatch {
-    /// Builds the request body that changes a queue or process definition. `path` is the
-    /// definition's API path, and `whom` describes it in error messages, such as `queue "orders"`.
+    /// Changes a queue or process definition, and returns the change and the host's response.
+    /// `path` is the definition's API path, and `whom` describes it in error messages, such as
+    /// `queue "orders"`.
     ///
     /// `resets` is `None` for `define`, which does not need the definition to exist.
-    pub(super) fn new<O: AttributeOwner>(
+    pub(super) fn send<O: AttributeOwner>(
+        context: &Context,
+        path: &[&str],
+        whom: &str,
+        attributes: &Attributes<O>,
+        resets: Option<&[String]>,
+    ) -> Result<(Self, HttpResponse), Failure> {
+        let mut attempts = 1;
+        loop {
+            let patch = Self::new(context, path, whom, attributes, resets)?;
+            let mut request = match resets {
+                Some(_) => Request::patch(path, &patch.body),
+                None => Request::put(path, &patch.body),
+            };
+            if !patch.precondition.is_empty() {
+                request = request.header(Precondition::HEADER, &patch.precondition.to_string());
+            }
+            match context.client.send(request) {
+                Err(it) if it.code == Some(Code::DefinitionsChanged) && attempts < ATTEMPTS => {
+                    attempts += 1;
+                }
+                answer => return Ok((patch, answer?)),
+            }
+        }
+    }
+
+    fn new<O: AttributeOwner>(
         context: &Context,
         path: &[&str],
         whom: &str,
@@ -46,6 +81,7 @@ impl DefinitionPatch {
         let parts =
             Vec::from_iter(parts.filter_map(|(name, text)| Some((part_of::<O>(name)?, text))));
         let mut values: BTreeMap<&'static str, Raw> = BTreeMap::new();
+        let mut precondition = Precondition::default();
         let view = if parts.is_empty() {
             Value::Null
         } else {
@@ -75,7 +111,9 @@ impl DefinitionPatch {
             }
             let value = values.entry(attribute).or_insert_with(|| {
                 let value = at(at(&view, "attributes"), attribute);
-                serde_json::from_value(value.clone()).unwrap_or_default()
+                let value = serde_json::from_value(value.clone()).unwrap_or_default();
+                precondition.expect(attribute, &value);
+                value
             });
             *value = with_part(attribute, value, part, text).map_err(refuse)?;
         }
@@ -83,7 +121,11 @@ impl DefinitionPatch {
         for (attribute, value) in values {
             body[attribute] = json!(value);
         }
-        Ok(Self { body, by_parts })
+        Ok(Self {
+            body,
+            by_parts,
+            precondition,
+        })
     }
 
     /// Returns the phrase to print after the object's name when `alter` succeeds. It is "is

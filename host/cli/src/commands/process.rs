@@ -85,8 +85,7 @@ pub(super) fn warn(context: &Context, warnings: &[String]) {
 fn define(context: &Context, args: &DefineProcessArgs) -> Result<(), Failure> {
     let name = args.process.as_str();
     let (path, whom) = (["processes", name], format!("process \"{name}\""));
-    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, None)?;
-    let answer = context.client.send(Request::put(&path, &patch.body))?;
+    let (patch, answer) = DefinitionPatch::send(context, &path, &whom, &args.attributes, None)?;
     let what = if answer.status == 201 {
         "is defined"
     } else {
@@ -101,8 +100,8 @@ fn alter(context: &Context, args: &AlterProcessArgs) -> Result<(), Failure> {
     let name = args.process.as_str();
     let (path, whom) = (["processes", name], format!("process \"{name}\""));
     let resets = Some(args.reset.as_slice());
-    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, resets)?;
-    let view = context.client.ask(Request::patch(&path, &patch.body))?;
+    let (patch, answer) = DefinitionPatch::send(context, &path, &whom, &args.attributes, resets)?;
+    let view = answer.json()?;
     patch.warn(context, &decode::<ProcessView>(&view)?.warnings);
     done(context, &view, &format!("{whom} {}", patch.outcome()))
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use oncue_api_types::client::{Cleared, DeclarationView, QueueView, QueuesPage, Retried};
+use oncue_api_types::client::{
+    Cleared, DeclarationView, QueueView, QueuesPage, Retried, TargetView,
+};
 use oncue_api_types::implied_attributes;
 use oncue_core::amqp;
 use oncue_core::code::Code;
@@ -15,6 +17,7 @@ use oncue_terminal::render::values::plain;
 use super::parts::DefinitionPatch;
 use super::process::warn;
 use super::{Context, attributes, bulk, dangling, done, failures, messages};
+use crate::args::attributes::{Attributes, OfQueue};
 use crate::args::definitions::{
     AlterQueueArgs, ClearQueueArgs, DefineQueueArgs, DeleteQueueArgs, ListQueuesArgs, QueueArg,
     QueueCommand, QueueSort, SortOrder,
@@ -285,9 +288,8 @@ fn counts(view: &QueueView) -> Table {
 fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
     let (path, whom) = (["queues", name], format!("queue \"{name}\""));
-    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, None)?;
-    let targets = (patch.body.get("target")).map_or_else(Vec::new, |_| dangling::targets(context));
-    let answer = context.client.send(Request::put(&path, &patch.body))?;
+    let targets = affected_targets(context, &args.attributes, &[]);
+    let (patch, answer) = DefinitionPatch::send(context, &path, &whom, &args.attributes, None)?;
     let what = if answer.status == 201 {
         "is defined"
     } else {
@@ -311,13 +313,26 @@ fn alter(context: &Context, args: &AlterQueueArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
     let (path, whom) = (["queues", name], format!("queue \"{name}\""));
     let resets = Some(args.reset.as_slice());
-    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, resets)?;
-    let targets = (patch.body.get("target")).map_or_else(Vec::new, |_| dangling::targets(context));
-    let answer = context.client.ask(Request::patch(&path, &patch.body))?;
+    let targets = affected_targets(context, &args.attributes, &args.reset);
+    let (patch, answer) = DefinitionPatch::send(context, &path, &whom, &args.attributes, resets)?;
+    let answer = answer.json()?;
     patch.warn(context, &decode::<QueueView>(&answer)?.warnings);
     dangling::warn_of_lost_limits(context, targets);
     dangling::warn_of_missing_backout_queue(context, &patch.body);
     done(context, &answer, &format!("{whom} {}", patch.outcome()))
+}
+
+/// Returns the present targets if a change sets or resets an attribute of the queue's target.
+fn affected_targets(
+    context: &Context,
+    attributes: &Attributes<OfQueue>,
+    resets: &[String],
+) -> Vec<TargetView> {
+    let mut names = attributes.pairs.iter().map(|(name, _)| name).chain(resets);
+    match names.any(|name| name.split('.').next() == Some("target")) {
+        true => dangling::targets(context),
+        false => Vec::new(),
+    }
 }
 
 fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {

@@ -21,6 +21,7 @@ mod origin;
 mod parts;
 mod pattern;
 mod pool;
+mod precondition;
 mod process;
 mod queue;
 mod raw;
@@ -41,6 +42,7 @@ pub use origin::WebOrigin;
 pub use parts::{dropped_parts, dropped_parts_prefix, overridden_parts, split_part, with_part};
 pub use pattern::Pattern;
 pub use pool::Pool;
+pub use precondition::{Conditional, Precondition};
 pub use process::{
     ATTRIBUTES_REVISION, Grants, PROCESS_ATTRIBUTES, ProcessAttributes, ProcessPatch,
 };

@@ -1,6 +1,6 @@
 //! Defines, controls and inspects process definitions.
 
-use oncue_core::definition::ProcessPatch;
+use oncue_core::definition::{Conditional, ProcessPatch};
 use oncue_core::names::ProcessName;
 
 use super::handle::Processes;
@@ -34,12 +34,13 @@ impl Processes<'_> {
     /// definition was created.
     ///
     /// # Errors
-    /// `invalid-definition` with all errors, or a failed write.
+    /// `invalid-definition` with all errors, `definitions-changed`, or a failed write.
     pub async fn define(
         self,
         name: ProcessName,
-        patch: ProcessPatch,
+        patch: impl Into<Conditional<ProcessPatch>>,
     ) -> Result<(ProcessView, bool), ApiError> {
+        let patch = patch.into();
         self.try_ask(|answer| Command::DefineProcess(name, patch, answer))
             .await
     }
@@ -51,8 +52,9 @@ impl Processes<'_> {
     pub async fn alter(
         self,
         name: ProcessName,
-        patch: ProcessPatch,
+        patch: impl Into<Conditional<ProcessPatch>>,
     ) -> Result<ProcessView, ApiError> {
+        let patch = patch.into();
         self.try_ask(|answer| Command::AlterProcess(name, patch, answer))
             .await
     }

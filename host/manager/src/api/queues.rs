@@ -1,7 +1,7 @@
 //! Defines, controls and inspects queues.
 
 use oncue_core::code::Code;
-use oncue_core::definition::{QueueDefinition, QueuePatch};
+use oncue_core::definition::{Conditional, QueueDefinition, QueuePatch};
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
@@ -87,12 +87,14 @@ impl Queues<'_> {
     /// created.
     ///
     /// # Errors
-    /// `invalid-definition` with all faults, `reserved-name`, or a failed write.
+    /// `invalid-definition` with all faults, `reserved-name`, `definitions-changed`, or a failed
+    /// write.
     pub async fn define(
         self,
         name: QueueName,
-        patch: QueuePatch,
+        patch: impl Into<Conditional<QueuePatch>>,
     ) -> Result<(QueueView, bool), ApiError> {
+        let patch = patch.into();
         self.try_ask(|answer| Command::DefineQueue(name, patch, answer))
             .await
     }
@@ -101,7 +103,12 @@ impl Queues<'_> {
     ///
     /// # Errors
     /// Same as [`Queues::define`], or `unknown-queue`.
-    pub async fn alter(self, name: QueueName, patch: QueuePatch) -> Result<QueueView, ApiError> {
+    pub async fn alter(
+        self,
+        name: QueueName,
+        patch: impl Into<Conditional<QueuePatch>>,
+    ) -> Result<QueueView, ApiError> {
+        let patch = patch.into();
         self.try_ask(|answer| Command::AlterQueue(name, patch, answer))
             .await
     }

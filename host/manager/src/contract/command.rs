@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use oncue_core::definition::{ProcessPatch, QueueDefinition, QueuePatch};
+use oncue_core::definition::{Conditional, ProcessPatch, QueueDefinition, QueuePatch};
 use oncue_core::exchange::Creator;
 use oncue_core::message::MessageId;
 use oncue_core::names::{
@@ -35,11 +35,15 @@ pub enum Command {
     /// Creates a queue, or applies the patch if the queue exists.
     DefineQueue(
         QueueName,
-        QueuePatch,
+        Conditional<QueuePatch>,
         Answer<Result<(QueueView, bool), ApiError>>,
     ),
     /// Applies the patch to an existing queue's definition.
-    AlterQueue(QueueName, QueuePatch, Answer<Result<QueueView, ApiError>>),
+    AlterQueue(
+        QueueName,
+        Conditional<QueuePatch>,
+        Answer<Result<QueueView, ApiError>>,
+    ),
     /// Deletes an empty queue.
     DeleteQueue(QueueName, Answer<Result<(), ApiError>>),
     /// Creates or deletes queues that clients declare.
@@ -49,13 +53,13 @@ pub enum Command {
     /// Creates a process definition, or applies the patch if the definition exists.
     DefineProcess(
         ProcessName,
-        ProcessPatch,
+        Conditional<ProcessPatch>,
         Answer<Result<(ProcessView, bool), ApiError>>,
     ),
     /// Applies the patch to an existing process definition.
     AlterProcess(
         ProcessName,
-        ProcessPatch,
+        Conditional<ProcessPatch>,
         Answer<Result<ProcessView, ApiError>>,
     ),
     /// Deletes a process definition, which specifies a handler to run. Queues that use the

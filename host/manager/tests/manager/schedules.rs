@@ -2,6 +2,7 @@
 
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::definition::QueuePatch;
 use oncue_core::time::Timestamp;
 use oncue_manager::ManagerConfig;
 use oncue_manager::scheduler::schedules::{MISSED_PROPERTY, PUT_BY, TIME_PROPERTY};
@@ -55,7 +56,10 @@ fn alter(rig: &mut Rig, attributes: crate::values::Pairs<'_>) {
 
 fn set_missed(rig: &mut Rig, missed: &str) {
     let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "missed": missed}});
-    let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+    let (handle, patch) = (
+        rig.handle.clone(),
+        serde_json::from_value::<QueuePatch>(table).unwrap(),
+    );
     rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
 }
 
@@ -299,7 +303,10 @@ fn midnight_is_stored_as_the_first_release_can_read_it() {
 fn a_time_is_skipped_while_the_last_run_waits_also_after_a_restart() {
     let mut rig = hourly(&[]);
     let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "overlap": "skip"}});
-    let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+    let (handle, patch) = (
+        rig.handle.clone(),
+        serde_json::from_value::<QueuePatch>(table).unwrap(),
+    );
     rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
     rig.advance(HOUR);
     rig.advance(HOUR);
@@ -404,7 +411,10 @@ fn an_impossible_date_with_a_day_of_the_week_gets_only_a_warning() {
 fn hourly_without_overlap() -> Rig {
     let mut rig = hourly(&[]);
     let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "overlap": "skip"}});
-    let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+    let (handle, patch) = (
+        rig.handle.clone(),
+        serde_json::from_value::<QueuePatch>(table).unwrap(),
+    );
     rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
     rig
 }
@@ -465,7 +475,10 @@ fn a_run_obeys_the_byte_limit_of_a_declared_queue() {
     ];
     crate::declared::declare(&mut rig, "q", &limit);
     let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "body": "tick"}});
-    let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+    let (handle, patch) = (
+        rig.handle.clone(),
+        serde_json::from_value::<QueuePatch>(table).unwrap(),
+    );
     rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
     rig.put("q", "12345");
     let refused = rig.ask(handle.queues().run_schedule(name("q")));
@@ -477,7 +490,10 @@ fn a_schedule_cannot_set_the_properties_that_the_host_adds() {
     let mut rig = hourly(&[]);
     let own = serde_json::json!({TIME_PROPERTY: "never", MISSED_PROPERTY: "7"});
     let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "properties": own}});
-    let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+    let (handle, patch) = (
+        rig.handle.clone(),
+        serde_json::from_value::<QueuePatch>(table).unwrap(),
+    );
     rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
     rig.advance(HOUR);
     assert_eq!(times(&rig, "q"), ["1970-01-01T01:00:00+00:00+0"]);

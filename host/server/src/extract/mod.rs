@@ -6,6 +6,7 @@ mod json;
 mod large;
 mod misplaced;
 mod path;
+mod precondition;
 mod query;
 
 pub use body::Payload;
@@ -20,4 +21,5 @@ pub use path::{
     ChannelPath, ConnectionPath, ConsumerPath, DatabasePath, IdPath, PluginPath, ProcessPath,
     QueuePath, SenderPath, TargetPath, TaskPath,
 };
+pub(crate) use precondition::IfUnchanged;
 pub(crate) use query::{NoQuery, Query};

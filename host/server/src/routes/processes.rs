@@ -10,7 +10,7 @@ use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa_axum::routes;
 
-use crate::extract::{Fields, NoQuery, ProcessPath, Query};
+use crate::extract::{Fields, IfUnchanged, NoQuery, ProcessPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
 use crate::routing::Routes;
@@ -69,11 +69,12 @@ async fn define_process(
     session: Session,
     ProcessPath(process): ProcessPath,
     query: Query,
+    precondition: IfUnchanged,
     fields: Fields,
 ) -> RouteResult<Response> {
     query.nothing()?;
     let location = format!("/v1/processes/{process}");
-    let patch = fields.definition(ProcessPatch::parse).await?;
+    let patch = precondition.guard(fields.definition(ProcessPatch::parse).await?);
     let (view, made) = session.processes().define(&process, patch).await?;
     defined(json(&view)?, made, &location)
 }
@@ -111,10 +112,11 @@ async fn alter_process(
     session: Session,
     ProcessPath(process): ProcessPath,
     query: Query,
+    precondition: IfUnchanged,
     fields: Fields,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    let patch = fields.definition(ProcessPatch::parse).await?;
+    let patch = precondition.guard(fields.definition(ProcessPatch::parse).await?);
     json(&session.processes().alter(&process, patch).await?)
 }
 

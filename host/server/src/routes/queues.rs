@@ -12,7 +12,7 @@ use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa_axum::routes;
 
-use crate::extract::{Fields, NoQuery, Query, QueuePath};
+use crate::extract::{Fields, IfUnchanged, NoQuery, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
 use crate::routing::Routes;
@@ -167,11 +167,12 @@ async fn define_queue(
     session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
+    precondition: IfUnchanged,
     fields: Fields,
 ) -> RouteResult<Response> {
     query.nothing()?;
     let location = format!("/v1/queues/{queue}");
-    let patch = fields.definition(QueuePatch::parse).await?;
+    let patch = precondition.guard(fields.definition(QueuePatch::parse).await?);
     let (view, made) = session.definitions().define_queue(&queue, patch).await?;
     defined(json(&view)?, made, &location)
 }
@@ -208,10 +209,11 @@ async fn alter_queue(
     session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
+    precondition: IfUnchanged,
     fields: Fields,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    let patch = fields.definition(QueuePatch::parse).await?;
+    let patch = precondition.guard(fields.definition(QueuePatch::parse).await?);
     json(&session.definitions().alter_queue(&queue, patch).await?)
 }
 

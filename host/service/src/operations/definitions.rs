@@ -6,7 +6,7 @@ use oncue_access::audit::Entry;
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_access::quota::share_of;
 use oncue_core::code::Code;
-use oncue_core::definition::{QueuePatch, Raw};
+use oncue_core::definition::{Conditional, QueuePatch, Raw};
 use oncue_core::exchange::Destination;
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
@@ -66,13 +66,14 @@ impl Definitions<'_> {
     pub async fn define_queue(
         self,
         queue: &QueueName,
-        patch: QueuePatch,
+        change: impl Into<Conditional<QueuePatch>>,
     ) -> Result<(QueueView, bool)> {
+        let mut change = change.into();
         let work = async {
-            let patch = self.without_repeated_backout(queue, patch);
-            self.check_patch(queue, &patch).await?;
+            self.remove_repeated_backout(queue, &mut change.patch);
+            self.check_patch(queue, &change.patch).await?;
             let _reserved = self.reserve(BTreeSet::from([queue.clone()])).await?;
-            self.handle().queues().define(queue.clone(), patch).await
+            self.handle().queues().define(queue.clone(), change).await
         };
         let (mut view, is_new) = self.perform(DefineQueue, OnQueue(queue), work).await?;
         redaction::queue(self.identity(), &mut view);
@@ -80,11 +81,16 @@ impl Definitions<'_> {
     }
 
     /// Patches an existing queue.
-    pub async fn alter_queue(self, queue: &QueueName, patch: QueuePatch) -> Result<QueueView> {
+    pub async fn alter_queue(
+        self,
+        queue: &QueueName,
+        change: impl Into<Conditional<QueuePatch>>,
+    ) -> Result<QueueView> {
+        let mut change = change.into();
         let work = async {
-            let patch = self.without_repeated_backout(queue, patch);
-            self.check_patch(queue, &patch).await?;
-            self.handle().queues().alter(queue.clone(), patch).await
+            self.remove_repeated_backout(queue, &mut change.patch);
+            self.check_patch(queue, &change.patch).await?;
+            self.handle().queues().alter(queue.clone(), change).await
         };
         let mut view = self.perform(AlterQueue, OnQueue(queue), work).await?;
         redaction::queue(self.identity(), &mut view);
@@ -353,7 +359,7 @@ impl Definitions<'_> {
 
     /// Removes an unchanged `backout-queue` from `patch` if the client may not set that attribute.
     /// This lets the client resubmit an existing definition.
-    fn without_repeated_backout(self, queue: &QueueName, mut patch: QueuePatch) -> QueuePatch {
+    fn remove_repeated_backout(self, queue: &QueueName, patch: &mut QueuePatch) {
         // Merely skipping the permission check would be unsafe. If another client changed the
         // backout queue concurrently, the patch would restore the old value.
         if let Some(current) = self.handle().dead_letters().backout_queue(queue)
@@ -365,7 +371,6 @@ impl Definitions<'_> {
         {
             patch.backout_queue = None;
         }
-        patch
     }
 
     async fn check_patch(self, queue: &QueueName, patch: &QueuePatch) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Process definitions.
 
-use oncue_core::definition::ProcessPatch;
+use oncue_core::definition::{Conditional, ProcessPatch};
 use oncue_core::names::ProcessName;
 use oncue_manager::contract::status::ProcessView;
 
@@ -29,7 +29,7 @@ impl Processes<'_> {
     pub async fn define(
         self,
         name: &ProcessName,
-        patch: ProcessPatch,
+        patch: impl Into<Conditional<ProcessPatch>>,
     ) -> Result<(ProcessView, bool)> {
         let work = self.handle().processes().define(name.clone(), patch);
         self.perform(DefineProcess, OnObject(name.as_str()), work)
@@ -37,7 +37,11 @@ impl Processes<'_> {
     }
 
     /// Patches an existing process definition.
-    pub async fn alter(self, name: &ProcessName, patch: ProcessPatch) -> Result<ProcessView> {
+    pub async fn alter(
+        self,
+        name: &ProcessName,
+        patch: impl Into<Conditional<ProcessPatch>>,
+    ) -> Result<ProcessView> {
         let work = self.handle().processes().alter(name.clone(), patch);
         self.perform(AlterProcess, OnObject(name.as_str()), work)
             .await

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use oncue_core::canary::canary;
 use oncue_core::code::Code;
-use oncue_core::definition::{Fault, ProcessDefinition, QueueDefinition};
+use oncue_core::definition::{Fault, Precondition, ProcessDefinition, QueueDefinition, Raw};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
@@ -191,6 +191,23 @@ pub(super) fn set_trigger(
 
 fn invalid(what: String, faults: Vec<Fault>) -> ApiError {
     ApiError::with_faults(Code::InvalidDefinition, what, faults)
+}
+
+/// Fails unless `entries`, the attribute values of a definition, meet `precondition`.
+fn check_precondition(
+    kind: &str,
+    name: &str,
+    precondition: &Precondition,
+    entries: &[(&'static str, Raw)],
+) -> Result<(), ApiError> {
+    let Some(attribute) = precondition.violation(entries) else {
+        return Ok(());
+    };
+    let text = format!(
+        "{kind} \"{name}\" was not changed, because another client changed its attribute \
+         \"{attribute:.60}\" after you read it; try again"
+    );
+    Err(ApiError::new(Code::DefinitionsChanged, text))
 }
 
 /// Records the idempotency windows that `altered` changes, and returns the row to commit with the

@@ -1,12 +1,14 @@
 //! Defines, alters and deletes processes, and reschedules the queues that are bound to them.
 
-use oncue_core::definition::{Patch as _, ProcessDefinition, ProcessPatch, dropped_parts};
+use oncue_core::definition::{
+    Conditional, Patch as _, ProcessDefinition, ProcessPatch, dropped_parts,
+};
 use oncue_core::names::ProcessName;
 use oncue_core::process_table::ProcessEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::RecordKind;
 
-use super::invalid;
+use super::{check_precondition, invalid};
 use crate::contract::error::ApiError;
 use crate::contract::status::ProcessView;
 use crate::scheduler::catalog::Catalog;
@@ -19,7 +21,7 @@ impl Manager {
     pub(crate) fn define_process(
         &mut self,
         name: ProcessName,
-        patch: &ProcessPatch,
+        change: &Conditional<ProcessPatch>,
         now: Timestamp,
     ) -> Result<Staged<(ProcessView, bool)>, ApiError> {
         let known = self.cx.catalog.processes.get(&name);
@@ -27,6 +29,8 @@ impl Manager {
         let made = known.is_none();
         let mut definition = known.unwrap_or_else(|| self.cx.catalog.process_of_manifest(&name));
         let before = definition.resolve().entries();
+        let (existing, patch) = (if made { &[] } else { &before[..] }, &change.patch);
+        check_precondition("process", name.as_str(), &change.precondition, existing)?;
         definition.alter(patch);
         let after = definition.resolve().entries();
         let dropped = dropped_parts(&before, &after, |name| patch.sets(name));
@@ -47,11 +51,11 @@ impl Manager {
     pub(crate) fn alter_process(
         &mut self,
         name: ProcessName,
-        patch: &ProcessPatch,
+        change: &Conditional<ProcessPatch>,
         now: Timestamp,
     ) -> Result<Staged<ProcessView>, ApiError> {
         self.cx.catalog.process(&name)?;
-        let staged = self.define_process(name, patch, now)?;
+        let staged = self.define_process(name, change, now)?;
         Ok(staged.finally(|_, result, _| result.map(|(view, _)| view)))
     }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use oncue_core::alarm::{Alarm, Change};
 use oncue_core::code::Code;
-use oncue_core::definition::{Patch as _, QueueDefinition, QueuePatch, Usage, dropped_parts};
+use oncue_core::definition::{
+    Conditional, Patch as _, QueueDefinition, QueuePatch, Usage, dropped_parts,
+};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::queue::Counts;
@@ -14,7 +16,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 
 use super::cron::cron_fault;
-use super::invalid;
+use super::{check_precondition, invalid};
 use crate::contract::command::{Answer, Command};
 use crate::contract::error::ApiError;
 use crate::contract::status::QueueView;
@@ -48,7 +50,7 @@ impl Manager {
     pub(crate) fn define_queues(
         &mut self,
         name: QueueName,
-        patch: QueuePatch,
+        change: Conditional<QueuePatch>,
         answer: DefineAnswer,
         now: Timestamp,
     ) -> Staged<()> {
@@ -58,16 +60,16 @@ impl Manager {
                     let text = format!("queue \"{name}\" {}", fault.message);
                     Err(ApiError::new(Code::InequivalentDeclaration, text))
                 }
-                None => self.alter_queue(name, &patch, now),
+                None => self.alter_queue(name, &change, now),
             };
             let not_new =
                 |staged: Staged<QueueView>| staged.finally(|_, view, _| Ok((view?, false)));
             return answering(altered.map(not_new), answer);
         }
         let (mut new, mut answers) = (Vec::new(), BTreeMap::new());
-        let mut next = Some(Command::DefineQueue(name, patch, answer));
-        while let Some(Command::DefineQueue(name, patch, answer)) = next {
-            let definition = new_definition(&self.cx.catalog, &name, &patch);
+        let mut next = Some(Command::DefineQueue(name, change, answer));
+        while let Some(Command::DefineQueue(name, change, answer)) = next {
+            let definition = new_definition(&self.cx.catalog, &name, &change.patch);
             let checked = match name.is_reserved() {
                 true => Err(reserved(&name)),
                 false => check_queue(
@@ -78,7 +80,8 @@ impl Manager {
                     &definition,
                 ),
             };
-            if let Err(error) = checked {
+            let is_met = check_precondition("queue", name.as_str(), &change.precondition, &[]);
+            if let Err(error) = is_met.and(checked) {
                 let _ = answer.send(Err(error));
             } else {
                 new.push((name.clone(), definition));
@@ -103,10 +106,10 @@ impl Manager {
     fn next_new_queue(&mut self, gathered: &BTreeMap<QueueName, DefineAnswer>) -> Option<Command> {
         // A command can join only if it creates a queue that is new, is not in the batch yet, and
         // has no backout queue.
-        let Command::DefineQueue(name, patch, _) = self.commands.waiting.front()? else {
+        let Command::DefineQueue(name, change, _) = self.commands.waiting.front()? else {
             return None;
         };
-        let definition = new_definition(&self.cx.catalog, name, patch);
+        let definition = new_definition(&self.cx.catalog, name, &change.patch);
         let joins = self.cx.catalog.queues.get(name).is_none()
             && !gathered.contains_key(name)
             && definition.overlay.backout_queue.is_none()
@@ -134,10 +137,12 @@ impl Manager {
     pub(crate) fn alter_queue(
         &mut self,
         name: QueueName,
-        patch: &QueuePatch,
+        change: &Conditional<QueuePatch>,
         now: Timestamp,
     ) -> Result<Staged<QueueView>, ApiError> {
         let entry = self.cx.catalog.queue(&name)?;
+        let (before, patch) = (entry.attributes.entries(), &change.patch);
+        check_precondition("queue", name.as_str(), &change.precondition, &before)?;
         let mut definition = entry.definition.clone();
         definition.alter(patch);
         restore_declared_defaults(&self.shared, &name, patch, &mut definition);
@@ -148,7 +153,7 @@ impl Manager {
             &name,
             &definition,
         )?;
-        let (before, after) = (entry.attributes.entries(), definition.resolve().entries());
+        let after = definition.resolve().entries();
         let dropped = dropped_parts(&before, &after, |name| patch.sets(name));
         let was_normal = entry.attributes.usage == Usage::Normal;
         let staged = self.stage_definitions(Vec::new(), vec![(name.clone(), definition)], now);

@@ -3,6 +3,7 @@
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Boolean, Integer, Text};
 use oncue_core::declared::Declaration;
+use oncue_core::definition::QueuePatch;
 use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName};
 use oncue_manager::contract::declared::Connection;
 use oncue_manager::contract::definition_set::DefinitionSet;
@@ -157,7 +158,7 @@ fn a_reset_of_max_depth_keeps_the_declared_length_limit() {
         ("x-overflow", Text("reject-publish")),
     ];
     declare(&mut rig, "q", &limit);
-    let reset = serde_json::from_str(r#"{"max-depth": null}"#).expect("a patch");
+    let reset = serde_json::from_str::<QueuePatch>(r#"{"max-depth": null}"#).expect("a patch");
     let handle = rig.handle.clone();
     let altered = rig.ask(handle.queues().alter(name("q"), reset));
     assert_eq!(altered.expect("a queue").attributes.max_depth, 1);

@@ -1,6 +1,7 @@
 //! A queue as managers have it that are not its home.
 
 use oncue_core::declared::ArgumentValue::Integer;
+use oncue_core::definition::QueuePatch;
 use oncue_core::outcome::CallEnd;
 use oncue_manager::contract::home::MoveOrder;
 use oncue_manager::contract::port::PutOptions;
@@ -248,7 +249,10 @@ fn a_run_that_has_left_in_a_move_still_prevents_an_overlapping_run() {
     let mut net = Net::new();
     for rig in &mut net.at {
         let table = serde_json::json!({"schedule": {"cron": "* * * * *", "overlap": "skip"}});
-        let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+        let (handle, patch) = (
+            rig.handle.clone(),
+            serde_json::from_value::<QueuePatch>(table).unwrap(),
+        );
         rig.ask(handle.queues().alter(crate::values::name("q"), patch))
             .unwrap();
     }

@@ -1,6 +1,7 @@
 //! Outages in which a schedule puts no messages, or no handler processes them.
 
 use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::definition::QueuePatch;
 use oncue_manager::ManagerConfig;
 
 use super::{STEPS, active, check_outage, pass, served};
@@ -73,7 +74,10 @@ fn a_stuck_run_that_makes_the_schedule_skip_raises_an_alarm() {
         // The first skipped run and the default limit together would outlast the steps.
         rig.define("q", &[("trigger", "none"), ("alarm-oldest", "1m")]);
         let table = serde_json::json!({"schedule": {"cron": "* * * * *", "overlap": "skip"}});
-        let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+        let (handle, patch) = (
+            rig.handle.clone(),
+            serde_json::from_value::<QueuePatch>(table).unwrap(),
+        );
         rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
         rig
     };
@@ -131,6 +135,21 @@ fn a_change_of_times_keeps_an_overdue_run_and_adds_none() {
 }
 
 #[test]
+fn an_overdue_run_is_shown_until_it_is_put() {
+    let mut rig = Rig::new();
+    rig.define("q", &[("schedule", "0 * * * *"), ("trigger", "none")]);
+    let handle = rig.handle.clone();
+    for (is_paused, is_shown) in [(true, true), (false, false)] {
+        rig.ask(handle.queues().pause(name("q"), is_paused))
+            .unwrap();
+        (0..61).for_each(|_| rig.advance(60_000));
+        let warnings = rig.ask(handle.queues().get(name("q"))).unwrap().warnings;
+        let is_overdue = |it: &String| it.ends_with("01:00:00 UTC is overdue");
+        assert_eq!(warnings.iter().any(is_overdue), is_shown, "{warnings:?}");
+    }
+}
+
+#[test]
 fn a_change_of_times_keeps_a_run_that_is_refused_meanwhile() {
     let (mut rig, store) = Rig::faulty();
     rig.define(
@@ -163,7 +182,8 @@ fn a_change_of_times_keeps_a_run_that_is_refused_meanwhile() {
 /// Gives "q" an hourly schedule that skips late runs, and waits until its first run is skipped.
 fn skip_a_refused_run(rig: &mut Rig) {
     let schedule = serde_json::json!({"cron": "0 * * * *", "missed": "skip", "body": "tick"});
-    let patch = serde_json::from_value(serde_json::json!({ "schedule": schedule })).unwrap();
+    let patch =
+        serde_json::from_value::<QueuePatch>(serde_json::json!({ "schedule": schedule })).unwrap();
     let handle = rig.handle.clone();
     rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
     let due = rig.queue("q").next_scheduled.expect("a run");
