@@ -9,7 +9,7 @@ use crate::connection::field;
 use crate::values::parameter;
 
 /// The lowest OID that a domain can have.
-pub(super) const FIRST_DOMAIN: u32 = 10_000;
+const FIRST_DOMAIN: u32 = 10_000;
 
 /// The maximum number of base types that one connection caches.
 const CACHED_MAX: usize = 1_024;
@@ -48,7 +48,11 @@ impl OpenTransaction {
         Ok(types)
     }
 
-    async fn base_type(&mut self, type_oid: u32) -> Result<u32, Failure> {
+    /// Returns the built-in type on which `type_oid` is based, or else `type_oid` itself.
+    pub(super) async fn base_type(&mut self, type_oid: u32) -> Result<u32, Failure> {
+        if type_oid < FIRST_DOMAIN {
+            return Ok(type_oid);
+        }
         let connection = self.for_call()?;
         if let Some(base) = connection.facts.base_types.get(&type_oid) {
             return Ok(*base);
