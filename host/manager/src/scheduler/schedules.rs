@@ -59,6 +59,8 @@ struct ScheduleEntry {
     skipped_since: Option<Timestamp>,
     /// The unprocessed message that caused the schedule to skip its latest run, if any.
     skipped_for: Option<MessageId>,
+    /// When the due run began to wait for its plugin's manifest. That wait does not make it late.
+    awaits_manifest_since: Option<Timestamp>,
 }
 
 /// Every schedule, ordered by when it must be checked next.
@@ -189,6 +191,7 @@ impl Schedules {
             look: None,
             skipped_since: None,
             skipped_for: None,
+            awaits_manifest_since: None,
         };
         self.entries.insert(queue.clone(), entry);
         self.look_at(queue, first);

@@ -3,7 +3,7 @@
 
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::DeadLetterFilter;
-use oncue_manager::contract::plugin::{NEXT_VERSION, PluginUpdate};
+use oncue_manager::contract::plugin::{NEXT_VERSION, PluginState, PluginUpdate};
 use oncue_manager::contract::status::HostEvent;
 
 use crate::rig::Rig;
@@ -233,5 +233,32 @@ fn an_operators_trigger_none_that_overrides_the_manifest_has_a_warning() {
         let warnings = rig.queue(queue).warnings.concat();
         let fix = format!("\"oncue queue alter {queue} --reset trigger\"");
         assert_eq!(warnings.contains(&fix), is_warned, "{queue}: {warnings}");
+    }
+}
+
+#[test]
+fn a_run_that_was_missed_during_downtime_follows_the_present_manifest() {
+    let awaiting = || ManagerConfig {
+        awaits_plugins: true,
+        ..ManagerConfig::default()
+    };
+    let hourly = [("schedule", "0 * * * *")];
+    for (manifest, runs) in [(&hourly[..], 1), (&[], 0)] {
+        let mut rig = Rig::new();
+        rig.plugin("echo", &[], &[("echo", &hourly)]);
+        (0..59).for_each(|_| rig.advance(60_000));
+        let mut rig = rig.reopen(awaiting(), Vec::new());
+        rig.advance(90_000);
+        // An embedded manifest is known only once the component has loaded.
+        let mut loading = update("echo", PluginState::Compiling, &[], &[]);
+        loading.definitions = None;
+        rig.update(loading).expect("taken");
+        let handle = rig.handle.clone();
+        rig.ask(handle.plugins().mark_read()).expect("it runs");
+        rig.advance(1_000);
+        assert_eq!(rig.depth("echo"), 0);
+        rig.plugin("echo", &[], &[("echo", manifest)]);
+        rig.advance(1_000);
+        assert_eq!(rig.depth("echo"), runs);
     }
 }

@@ -3,8 +3,10 @@
 use std::task::Poll;
 
 use oncue_core::alarm::Alarm;
+use oncue_core::definition::{Change, Origin};
 use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
+use oncue_core::queue_table::QueueEntry;
 use oncue_core::schedule::{IN_TIME, Missed, Overlap, Position, Schedule};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Put, RecordKind, Unit};
@@ -13,6 +15,7 @@ use oncue_store::Browse;
 use super::Schedules;
 use super::message::{PUT_BY, scheduled_put};
 use super::stored::{last_run_row, row_name};
+use crate::contract::plugin::PluginState;
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
@@ -20,6 +23,13 @@ use crate::scheduler::rows::row;
 
 /// The delay before retrying when a schedule could not put its message, in milliseconds.
 const AGAIN: Millis = 1_000;
+
+/// How often a due run checks whether its plugin's manifest has been read, in milliseconds.
+const MANIFEST_POLL: Millis = 100;
+
+/// How long a due run waits for that manifest, in milliseconds. A plugin's file may never be
+/// completed, and a schedule that puts nothing would raise no alarm.
+const MANIFEST_TIMEOUT: Millis = 300_000;
 
 /// The maximum number of scheduled puts per scheduler iteration. The rest wait for the next
 /// iteration.
@@ -54,6 +64,8 @@ pub(super) struct Search {
 enum ScheduleAction {
     /// Nothing is due. Check again at the given time, if any.
     Wait(Option<Timestamp>),
+    /// A run is due, but the manifest that may have changed the schedule has not been read yet.
+    AwaitManifest,
     /// The queue is still being scanned for earlier scheduled messages, to avoid overlapping runs.
     /// The scan continues in the next scheduler iteration.
     Search(Search),
@@ -139,6 +151,12 @@ impl Schedules {
                     self.searches.insert(queue, search);
                 }
                 ScheduleAction::Wait(look) => self.look_at(&queue, look),
+                ScheduleAction::AwaitManifest => {
+                    if let Some(entry) = self.entries.get_mut(&queue) {
+                        entry.awaits_manifest_since.get_or_insert(wall);
+                    }
+                    self.look_at(&queue, Some(wall.after(MANIFEST_POLL)));
+                }
                 ScheduleAction::Skip(at, position) => {
                     tracing::info!(%queue, missed = at.0,
                         "skipped a scheduled put whose time was missed, as the schedule is \
@@ -234,7 +252,12 @@ impl Schedules {
             // The queue may have moved after the backup, and its new home would make this run too.
             return ScheduleAction::Wait(Some(now.after(AGAIN)));
         }
-        let is_late = now.since(due.at) > IN_TIME + now.since(search.began).min(SEARCH_TIMEOUT);
+        let first_try = known.awaits_manifest_since.unwrap_or(now);
+        if is_manifest_pending(catalog, entry) && now.since(first_try) < MANIFEST_TIMEOUT {
+            return ScheduleAction::AwaitManifest;
+        }
+        let is_late =
+            first_try.since(due.at) > IN_TIME + now.since(search.began).min(SEARCH_TIMEOUT);
         if schedule.missed == Missed::Skip && is_late {
             return ScheduleAction::Skip(due.at, known.position.done(due.at));
         }
@@ -309,6 +332,7 @@ impl Schedules {
         let Some(entry) = self.entries.get_mut(queue) else {
             return;
         };
+        entry.awaits_manifest_since = None;
         entry.position = entry.position.done(at).resumed(&entry.timetable, now, 0);
         let next = entry.timetable.next(entry.position.last);
         self.look_at(queue, next);
@@ -362,4 +386,19 @@ fn find_run(shared: &ManagerState, queue: &QueueName, search: &mut Search) -> Op
     }
     search.cursor = browse.cursor;
     None
+}
+
+/// Returns whether the queue's schedule is from a manifest that the host has not read since it
+/// started. The manifest may have changed or removed the schedule while the host was down.
+fn is_manifest_pending(catalog: &Catalog, entry: &QueueEntry) -> bool {
+    if entry.definition.origin("schedule") != Origin::Manifest {
+        return false;
+    }
+    let plugin = match &entry.definition.base.process {
+        Some(Change::Set(Some(process))) => catalog.plugin_of(process),
+        _ => None,
+    };
+    plugin.map_or(catalog.plugins_awaited, |it| {
+        it.state == PluginState::Compiling && it.definitions.is_none()
+    })
 }
