@@ -17,7 +17,7 @@ pub use death::{Death, Republished};
 pub use length::Length;
 
 use crate::amqp::{FieldTable, FieldValue};
-use crate::definition::limits::MAX_DEPTH;
+use crate::definition::limits::{MAX_DEPTH, MAX_MESSAGE_LENGTH};
 use crate::definition::{Change, Delivery, QueueAttributes, QueuePatch};
 use crate::message::MAX_PRIORITY;
 
@@ -261,8 +261,11 @@ impl Declaration {
         let arguments = &self.arguments;
         let is_fifo =
             arguments.kind == QueueKind::Classic && arguments.max_priority.unwrap_or(0) == 0;
+        // An operator cannot configure such a queue, and its refusal would fail a whole publish.
+        let takes_any_length = !self.durable || self.exclusive;
         QueuePatch {
             max_depth: Some(Change::Set(self.max_depth())),
+            max_message_length: takes_any_length.then_some(Change::Set(MAX_MESSAGE_LENGTH)),
             delivery: is_fifo.then_some(Change::Set(Delivery::Fifo)),
             default_expiry: (arguments.message_ttl).map(|ttl| Change::Set(Some(ttl.max(1)))),
             ..QueuePatch::default()
