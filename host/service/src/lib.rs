@@ -11,6 +11,7 @@
 
 mod blocking;
 mod call;
+mod change_lock;
 mod connections;
 mod doctor;
 mod entrance;

@@ -10,6 +10,7 @@ use oncue_manager::contract::worker::MAX_WORKERS;
 use tokio::sync::Mutex;
 
 use crate::blocking::run_blocking;
+use crate::change_lock::ChangeLock;
 use crate::error::Result;
 use crate::operation::{Admission, Effect, Operation};
 
@@ -61,11 +62,9 @@ pub struct Limits {
     threads: Arc<Pool>,
     /// The configured capacities and timeouts.
     pub bounds: Bounds,
-    /// A lock that is held from checking a token's queue quota until its new queues are created. It
-    /// keeps concurrent requests from exceeding the quota together.
-    pub(crate) defining: Mutex<()>,
+    pub(crate) changing: ChangeLock,
     /// A lock that is held from reading an exchange's attributes until its change is applied. It
-    /// keeps concurrent changes from overwriting each other. Take it before `defining`.
+    /// keeps concurrent changes from overwriting each other. Take it before `changing`.
     pub(crate) altering_exchange: Mutex<()>,
 }
 
@@ -85,7 +84,7 @@ impl Limits {
             answers: pool(bounds.body_memory, "bytes for responses", body_limit),
             threads: pool(cores.clamp(2, 4), "threads for large bodies", None),
             bounds,
-            defining: Mutex::new(()),
+            changing: ChangeLock::default(),
             altering_exchange: Mutex::new(()),
         }
     }

@@ -253,6 +253,14 @@ impl Handle {
             .await
     }
 
+    /// Waits until every change that was already requested has taken effect or failed.
+    ///
+    /// # Errors
+    /// Fails if the manager has stopped or has too many commands waiting.
+    pub async fn finish_commands(&self) -> Result<(), ApiError> {
+        self.ask(Command::Barrier).await
+    }
+
     /// Pauses or resumes all triggering.
     ///
     /// # Errors

@@ -95,6 +95,8 @@ pub enum Command {
     Plugin(Box<PluginUpdate>, Answer<Result<(), PluginRefusal>>),
     /// Reports that the first scan of the plugins directory has finished.
     PluginsRead(Answer<()>),
+    /// Replies once all earlier changes have taken effect or failed.
+    Barrier(Answer<()>),
     /// Raises or clears an alarm for a fault that is detected outside the queue manager, such as an
     /// unreadable tokens file. The string describes the problem, and `None` clears the alarm.
     HostFault(oncue_core::alarm::Alarm, Option<String>, Answer<()>),
@@ -179,6 +181,7 @@ impl Command {
                 | Self::Circuit(..)
                 | Self::Plugin(..)
                 | Self::PluginsRead(..)
+                | Self::Barrier(..)
                 | Self::HostFault(..)
         )
     }

@@ -115,6 +115,7 @@ impl Manager {
                 self.plugins_read(now);
                 return reply(answer, ());
             }
+            Command::Barrier(answer) => return reply(answer, ()),
             Command::HostFault(alarm, fault, answer) => {
                 cx.set_alarm(Subject::Host, alarm, fault, now);
                 return reply(answer, ());

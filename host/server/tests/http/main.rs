@@ -8,6 +8,7 @@ mod bulk;
 mod cases;
 mod channels;
 mod cloud_events;
+mod concurrent_changes;
 mod console;
 mod console_forms;
 mod console_rights;

@@ -143,12 +143,20 @@ impl Declared<'_> {
             if let Some(found) = declared.redeclare(name, &queue.declaration, &queue.connection)? {
                 return Ok(found);
             }
-            if !is_private {
-                self.authorize(DeclareQueue, OnQueue(name))?;
-                self.check_diversion(name, &queue.declaration.arguments)?;
-            }
-            self.check_dead_lettering(&queue.declaration.arguments)?;
-            if declared.create(queue.clone()).await? {
+            let create = async {
+                if !is_private {
+                    self.authorize(DeclareQueue, OnQueue(name))?;
+                    self.check_diversion(name, &queue.declaration.arguments)?;
+                }
+                self.check_dead_lettering(&queue.declaration.arguments)?;
+                declared.create(queue.clone()).await
+            };
+            // No other request can know the name of a private queue yet.
+            let is_created = match is_private {
+                true => create.await?,
+                false => self.serialized(create).await?,
+            };
+            if is_created {
                 if !queue.declaration.is_temporary() {
                     self.write(Record::new("queue-declare", name.as_str(), None));
                     self.sync_audit().await;
@@ -288,7 +296,9 @@ impl Declared<'_> {
             }
         };
         let declaration = declared.declaration(queue);
-        let is_defined = declaration.is_none() && declared.is_lasting(queue);
+        // The error must not reveal whether a hidden queue exists.
+        let is_defined =
+            declaration.is_none() && declared.is_lasting(queue) && self.identity().sees(queue);
         let operation = match may_operate || is_defined {
             true => ClearQueue,
             false => PurgeQueue,

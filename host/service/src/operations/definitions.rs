@@ -12,7 +12,6 @@ use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 use oncue_manager::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use oncue_manager::contract::status::QueueView;
-use tokio::sync::MutexGuard;
 
 use super::diversion::can_divert;
 use super::facet::facet;
@@ -72,10 +71,12 @@ impl Definitions<'_> {
         let work = async {
             self.remove_repeated_backout(queue, &mut change.patch);
             self.check_patch(queue, &change.patch).await?;
-            let _reserved = self.reserve(BTreeSet::from([queue.clone()])).await?;
+            self.check_creation(BTreeSet::from([queue.clone()])).await?;
             self.handle().queues().define(queue.clone(), change).await
         };
-        let (mut view, is_new) = self.perform(DefineQueue, OnQueue(queue), work).await?;
+        let (mut view, is_new) = self
+            .perform(DefineQueue, OnQueue(queue), self.serialized(work))
+            .await?;
         redaction::queue(self.identity(), &mut view);
         Ok((view, is_new))
     }
@@ -92,7 +93,9 @@ impl Definitions<'_> {
             self.check_patch(queue, &change.patch).await?;
             self.handle().queues().alter(queue.clone(), change).await
         };
-        let mut view = self.perform(AlterQueue, OnQueue(queue), work).await?;
+        let mut view = self
+            .perform(AlterQueue, OnQueue(queue), self.serialized(work))
+            .await?;
         redaction::queue(self.identity(), &mut view);
         Ok(view)
     }
@@ -107,14 +110,15 @@ impl Definitions<'_> {
     ) -> Result<Vec<DefinitionChange>> {
         let work = async {
             self.check_changes(&agreed).await?;
-            let _reserved = self.reserve(BTreeSet::from([queue.clone()])).await?;
+            self.check_creation(BTreeSet::from([queue.clone()])).await?;
             let set = DefinitionSet {
                 queues: vec![(queue.clone(), values)],
                 ..DefinitionSet::default()
             };
             self.handle().apply_definitions(set, agreed).await
         };
-        self.perform(DefineQueue, OnQueue(queue), work).await
+        self.perform(DefineQueue, OnQueue(queue), self.serialized(work))
+            .await
     }
 
     /// Deletes a queue, and returns how many messages it held.
@@ -219,11 +223,8 @@ impl Definitions<'_> {
     /// Applies a set of definitions atomically. Each changed definition gets an audit entry.
     pub async fn apply(self, mut set: DefinitionSet) -> Result<Vec<DefinitionChange>> {
         set.creator = self.exchanges().creator();
-        let work = async {
-            let _altering = match set.topology.exchanges.is_empty() {
-                true => None,
-                false => Some(self.limits().altering_exchange.lock().await),
-            };
+        let alters_exchanges = !set.topology.exchanges.is_empty();
+        let change = async {
             // The manager makes only the changes that were checked, so nothing slips in between.
             let agreed = self.preview(set.clone()).await?;
             let queues = set.queues.iter().map(|(queue, _)| queue);
@@ -231,8 +232,15 @@ impl Definitions<'_> {
                 .chain(set.topology.declared.keys())
                 .cloned()
                 .collect();
-            let _reserved = self.reserve(queues).await?;
+            self.check_creation(queues).await?;
             self.handle().apply_definitions(set, agreed).await
+        };
+        let work = async {
+            let _altering = match alters_exchanges {
+                true => Some(self.limits().altering_exchange.lock().await),
+                false => None,
+            };
+            self.serialized(change).await
         };
         let changes = self.perform(ApplyDefinitions, OnHost, work).await?;
         let changed = changes
@@ -261,17 +269,15 @@ impl Definitions<'_> {
 
     /// Checks that the `new` queues may be created and fit within the client's queue quota.
     ///
-    /// Hold the returned guard until the queues exist, so that concurrent requests cannot exceed a
-    /// quota together. Administrators and operators have no quota and get `None`.
-    async fn reserve(&self, mut new: BTreeSet<QueueName>) -> Result<Option<MutexGuard<'_, ()>>> {
+    /// Administrators and operators have no quota.
+    async fn check_creation(self, mut new: BTreeSet<QueueName>) -> Result<()> {
         // The store does not record who created a queue, so the client's usage is the number of
         // queues on which it has the `define` right.
         self.check_not_server_named(&new).await?;
         let (identity, limits) = (self.identity(), self.limits());
         if identity.role.gives(Right::Define) {
-            return Ok(None);
+            return Ok(());
         }
-        let guard = limits.defining.lock().await;
         let (mut own, mut left) = (0, limits.bounds.queues);
         for flow in self.handle().queues().flows() {
             new.remove(&flow.queue);
@@ -283,7 +289,7 @@ impl Definitions<'_> {
         }
         let share = share_of(left);
         if new.is_empty() || own + new.len() <= share {
-            return Ok(Some(guard));
+            return Ok(());
         }
         let detail = format!(
             "token \"{token}\" cannot define more queues, because it has used {own} of its quota \

@@ -13,7 +13,8 @@ use oncue_manager::contract::routing::{BindingFilter, RoutingChange};
 
 use super::facet::facet;
 use crate::error::Result;
-use crate::need::{exchange_refusal, visibility_refusal};
+use crate::journal::{Record, is_refusal};
+use crate::need::{exchange_refusal, printable, visibility_refusal};
 use crate::operation::Operation::{self, *};
 use crate::session::Session;
 use crate::session::Subject::*;
@@ -61,6 +62,15 @@ impl Exchanges<'_> {
     /// Checks that an exchange exists. Any caller may check a built-in exchange, because clients do
     /// so to test their connection.
     pub fn check_exists(self, name: &ExchangeName) -> Result<()> {
+        self.look_up(name).inspect_err(|error| {
+            if is_refusal(error.code) {
+                let object = printable(name.as_str());
+                self.write(Record::new("exchange-define", &object, Some(error.code)));
+            }
+        })
+    }
+
+    fn look_up(self, name: &ExchangeName) -> Result<()> {
         self.authorize(ShowExchange, OnHost)?;
         if !name.is_reserved() && !self.identity().sees_exchange(name) {
             return Err(visibility_refusal(self.identity(), "exchange", name));
@@ -108,16 +118,19 @@ impl Exchanges<'_> {
     ///
     /// A client with any right on an existing exchange may redeclare it unchanged.
     pub async fn declare(self, name: ExchangeName, definition: ExchangeDefinition) -> Result<bool> {
-        let rights = self.check_definition(&name, &definition);
-        let is_seen = self.check_exists(&name).is_ok();
-        let change = RoutingChange::Declare(name, definition);
+        let is_seen = self.look_up(&name).is_ok();
+        let change = RoutingChange::Declare(name.clone(), definition.clone());
         if is_seen {
             let impact = self.handle().exchanges().preview(&change, &self.creator());
             if impact.map_err(|error| self.redact(error))? == Impact::Nothing {
                 return Ok(false);
             }
         }
-        self.change(DefineExchange, change, rights).await
+        let work = async {
+            let rights = self.check_definition(&name, &definition);
+            self.change(DefineExchange, change, rights).await
+        };
+        self.serialized(work).await
     }
 
     /// Creates an exchange, or changes any attribute except its type and durability. Returns
@@ -131,26 +144,32 @@ impl Exchanges<'_> {
         definition: ExchangeDefinition,
         subscribers: Vec<Pattern>,
     ) -> Result<bool> {
-        let rights = match self.check_exchange(&name, &definition, &subscribers) {
-            Ok(()) => self.check_auto_delete(&name, &definition).await,
-            refused => refused,
+        let work = async {
+            let rights = match self.check_exchange(&name, &definition, &subscribers) {
+                Ok(()) => self.check_auto_delete(&name, &definition).await,
+                refused => refused,
+            };
+            let change = RoutingChange::Define(name, definition, subscribers);
+            self.change(DefineExchange, change, rights).await
         };
-        let change = RoutingChange::Define(name, definition, subscribers);
-        self.change(DefineExchange, change, rights).await
+        self.serialized(work).await
     }
 
     /// Deletes an exchange with its bindings. Returns whether it existed.
     pub async fn delete(self, name: &ExchangeName, if_unused: bool) -> Result<bool> {
-        let rights = self.require_on_exchange(ExchangeRight::Define, name);
-        let rights = rights.and_then(|()| self.check_exchange_change(name));
-        let rights = rights.and_then(|()| self.check_bindings_of_exchange(name, if_unused));
-        let rights = match rights {
-            Ok(()) => self.check_routes_of_deletion(name, if_unused).await,
-            refused => refused,
+        let work = async {
+            let rights = self.require_on_exchange(ExchangeRight::Define, name);
+            let rights = rights.and_then(|()| self.check_exchange_change(name));
+            let rights = rights.and_then(|()| self.check_bindings_of_exchange(name, if_unused));
+            let rights = match rights {
+                Ok(()) => self.check_routes_of_deletion(name, if_unused).await,
+                refused => refused,
+            };
+            let name = name.clone();
+            let change = RoutingChange::Delete { name, if_unused };
+            self.change(DeleteExchange, change, rights).await
         };
-        let name = name.clone();
-        let change = RoutingChange::Delete { name, if_unused };
-        self.change(DeleteExchange, change, rights).await
+        self.serialized(work).await
     }
 
     /// Fails if the exchange `name` is the destination of an exchange-to-exchange binding.
@@ -191,17 +210,20 @@ impl Exchanges<'_> {
     pub async fn bind(self, binding: Binding) -> Result<bool> {
         // An existing binding needs no additional rights, because clients redeclare all their
         // bindings at startup, including those that a more privileged token added.
-        let rights = self.check_new_binding(&binding);
-        let may_only_repeat = rights.is_err() && self.check_binding(&binding).is_ok();
-        let change = RoutingChange::Bind(binding);
-        if may_only_repeat {
+        let change = RoutingChange::Bind(binding.clone());
+        if self.check_binding(&binding).is_ok() {
             let impact = self.handle().exchanges().preview(&change, &self.creator());
             // The preview also reports a missing queue or exchange, which is the better error.
             if impact.map_err(|error| self.redact(error))? == Impact::Nothing {
+                self.0.name_object(&binding.summary());
                 return Ok(false);
             }
         }
-        self.change(AddBinding, change, rights).await
+        let work = async {
+            let rights = self.check_new_binding(&binding);
+            self.change(AddBinding, change, rights).await
+        };
+        self.serialized(work).await
     }
 
     /// Removes a binding. Returns whether it existed.
