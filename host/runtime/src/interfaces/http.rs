@@ -107,6 +107,9 @@ impl Drop for Guest {
         if self.http.filter.permits.is_some() {
             unfinished::abort_bodies(&mut self.table);
         }
+        if let Some(sockets) = &mut self.sockets {
+            sockets.finish(&mut self.table);
+        }
     }
 }
 

@@ -14,17 +14,21 @@ use oncue_core::names::ProcessName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::rustls::ClientConfig;
 use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
 use wasmtime_wasi_http::{Error, Result, WasiBody};
 
 use super::Network;
+use super::backlog::{Backlog, Tracked};
 use super::pool::Key;
 use super::tls::{self, Server};
 
 /// How long one address of a host name may stay silent before the next one is tried too.
 const ADDRESS_DELAY: Duration = Duration::from_secs(1);
+
+/// How often a connection that is still sending a body is checked.
+const DRAIN_POLL: Duration = Duration::from_millis(20);
 
 trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -36,13 +40,16 @@ type Stream = Box<dyn Transport>;
 pub(crate) struct Connection {
     pub(crate) sender: SendRequest<WasiBody>,
     pub(super) opened: Instant,
-    _io: AbortOnDropJoinHandle<hyper::Result<()>>,
+    backlog: Backlog,
+    io: AbortOnDropJoinHandle<hyper::Result<()>>,
 }
 
 impl Connection {
-    pub(super) async fn over(
+    pub(crate) async fn over(
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     ) -> Result<Self> {
+        let backlog = Backlog::default();
+        let stream = Tracked(stream, backlog.clone());
         let (mut sender, io) = http_client().handshake(TokioIo::new(stream)).await?;
         // The response or its body reports any connection error.
         let io = spawn(io);
@@ -50,8 +57,25 @@ impl Connection {
         Ok(Self {
             sender,
             opened: Instant::now(),
-            _io: io,
+            backlog,
+            io,
         })
+    }
+
+    /// Waits until everything that was handed to the connection is written. Returns `false` if the
+    /// connection ends first.
+    pub(crate) async fn drain(&self) -> bool {
+        while !self.backlog.is_empty() {
+            if self.io.is_finished() {
+                return self.backlog.is_empty();
+            }
+            sleep(DRAIN_POLL).await;
+            if self.backlog.is_empty() {
+                // hyper may only be between two chunks of the body.
+                sleep(DRAIN_POLL).await;
+            }
+        }
+        true
     }
 }
 

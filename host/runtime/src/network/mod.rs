@@ -7,6 +7,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -16,6 +17,7 @@ use self::proxy::Proxies;
 use self::quota::SocketQuota;
 use self::tls::Tls;
 
+mod backlog;
 pub(crate) mod client_certs;
 pub(crate) mod connection;
 pub mod intercept;
@@ -23,6 +25,9 @@ pub(crate) mod pool;
 pub(crate) mod proxy;
 pub(crate) mod quota;
 pub(crate) mod tls;
+
+/// How long the host keeps a connection open to send data that a handler has finished writing.
+pub(crate) const LINGER_TIME: Duration = Duration::from_secs(60);
 
 /// The operator's settings for handlers' outgoing connections.
 #[derive(Clone, Default)]

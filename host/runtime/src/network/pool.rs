@@ -32,12 +32,12 @@ const MAX_ALL_IDLE: usize = 128;
 /// The key of the HTTP connection pool. A connection is reused only for requests with the same key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Key {
-    pub(super) process: ProcessName,
-    pub(super) host: String,
-    pub(super) port: u16,
+    pub(crate) process: ProcessName,
+    pub(crate) host: String,
+    pub(crate) port: u16,
     /// A counter that changes when the configured certificate files change, so that older TLS
     /// connections are not reused. `None` for plain HTTP.
-    pub(super) tls_generation: Option<u64>,
+    pub(crate) tls_generation: Option<u64>,
 }
 
 struct Idle {

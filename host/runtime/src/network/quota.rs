@@ -32,6 +32,10 @@ impl Reservation {
         }
     }
 
+    pub(crate) fn process(&self) -> &ProcessName {
+        &self.process
+    }
+
     /// Raises the reservation to at least `count` sockets. Returns false if a limit prevents that.
     pub(crate) fn cover(&mut self, count: usize) -> bool {
         let more = count.saturating_sub(self.count);

@@ -23,9 +23,9 @@ use super::permits::Permits;
 use super::{
     BETWEEN_BYTES_TIME, Bounded, CONNECT_TIME, Driver, FIRST_BYTE_TIME, MAX_BODY, check_size,
 };
-use crate::network::Network;
 use crate::network::connection::{Connection, Route};
 use crate::network::pool::{self, Key, Pool};
+use crate::network::{LINGER_TIME, Network};
 
 /// How long to wait, after the guest has dropped a response, for the connection to become reusable.
 /// A connection that is still busy after this time is closed.
@@ -69,6 +69,7 @@ impl Client {
             connection,
             idle_time: pool::idle_time(response.headers()),
             key: route.key,
+            is_accepted: response.status().is_success(),
             _permits: permits,
         };
         // The driver is dropped with the response, which closes this channel.
@@ -184,6 +185,8 @@ struct Busy {
     connection: Connection,
     key: Key,
     idle_time: Duration,
+    /// Whether the response reports success, so that the server still expects the whole request.
+    is_accepted: bool,
     _permits: [OwnedSemaphorePermit; 3],
 }
 
@@ -191,7 +194,8 @@ impl Busy {
     /// Returns the connection to the pool once it is idle.
     ///
     /// If the connection is still busy `SETTLE_TIME` after the handler drops the response, closes
-    /// it instead. `dropped` signals that drop.
+    /// it instead. `dropped` signals that drop. In both cases, an accepted request is first sent to
+    /// its end, because a server can respond before it has read the body.
     async fn release(mut self, pool: Arc<Pool>, dropped: oneshot::Receiver<()>) {
         let abandoned = async {
             let _ = dropped.await;
@@ -202,7 +206,15 @@ impl Busy {
             ready = self.connection.sender.ready() => ready.is_ok(),
             () = abandoned => false,
         };
-        if is_idle {
+        if self.is_accepted && timeout(LINGER_TIME, self.connection.drain()).await != Ok(true) {
+            tracing::warn!(
+                process = %self.key.process,
+                "a request to {host}:{port} was truncated, because the server reported success and \
+                 then stopped reading the body",
+                host = self.key.host,
+                port = self.key.port
+            );
+        } else if is_idle {
             pool.put(self.key, self.connection, self.idle_time);
         }
     }
@@ -265,6 +277,41 @@ mod tests {
                 check_transfer_coding(&headers).is_ok(),
                 codings == "Chunked"
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_finished_body_is_sent_whole_after_an_early_response() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+        for header in ["", "connection: close\r\n"] {
+            let (client, mut server) = tokio::io::duplex(1 << 16);
+            let mut connection = Connection::over(client).await.expect("a connection");
+            let body = http_body_util::Full::new(Bytes::from(vec![b'~'; 4 << 19]));
+            let request = Request::post("/").body(body.map_err(|it| match it {}).boxed_unsync());
+            let response = connection.sender.send_request(request.expect("valid"));
+            server.read_u8().await.expect("the start of the request");
+            let head = format!("HTTP/1.1 202 Accepted\r\n{header}content-length: 0\r\n\r\n");
+            server.write_all(head.as_bytes()).await.expect("open");
+            drop(response.await.expect("a response"));
+            let permit = || Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned();
+            let busy = Busy {
+                connection,
+                key: Key {
+                    process: "p".parse().expect("a name"),
+                    host: "server".to_owned(),
+                    port: 80,
+                    tls_generation: None,
+                },
+                idle_time: Duration::ZERO,
+                is_accepted: true,
+                _permits: [(); 3].map(|()| permit().expect("free")),
+            };
+            tokio::spawn(busy.release(Arc::default(), oneshot::channel().1));
+            sleep(SETTLE_TIME * 3).await;
+            let mut received = Vec::new();
+            server.read_to_end(&mut received).await.expect("readable");
+            assert_eq!(received.iter().filter(|it| **it == b'~').count(), 4 << 19);
         }
     }
 

@@ -34,6 +34,7 @@ use crate::network::quota::{MAX_HOST_SOCKETS, MAX_PROCESS_SOCKETS, Reservation};
 use crate::sink::cut;
 use crate::stop::Stop;
 
+mod linger;
 mod metered;
 mod tls;
 mod ungranted;
@@ -68,6 +69,13 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
+    /// Lets the writes that are in progress complete. Call this when the instance ends.
+    pub(super) fn finish(&mut self, table: &mut ResourceTable) {
+        if let Some(reserved) = self.reserved.take() {
+            linger::finish_writes(table, reserved);
+        }
+    }
+
     /// Counts the instance's open sockets. This includes a socket whose handle was dropped but
     /// which a TLS session keeps open.
     fn count_open(&mut self, table: &mut ResourceTable) -> usize {
