@@ -64,6 +64,18 @@ pub(crate) struct Progress {
     remarks: Vec<(MessageId, String)>,
     puts: Vec<PutCount>,
     had: QuickSet<Sequence>,
+    before_failures: Option<Box<BeforeFailures>>,
+}
+
+/// The parts of [`Progress`] as they were before the failures of the open unit of work.
+#[derive(Debug)]
+struct BeforeFailures {
+    failed: u64,
+    messages: usize,
+    outcome: Option<Outcome>,
+    detail: Option<String>,
+    backtrace: Option<String>,
+    failed_version: Option<Box<str>>,
 }
 
 impl Progress {
@@ -137,6 +149,40 @@ impl Progress {
         self.detail = Some(detail);
         self.backtrace = backtrace;
         self.failed_version = None;
+    }
+
+    /// Lets [`Self::retract_failures`] undo the failures that follow.
+    pub(crate) fn begin_failure(&mut self) {
+        self.before_failures.get_or_insert_with(|| {
+            Box::new(BeforeFailures {
+                failed: self.failed,
+                messages: self.messages.len(),
+                outcome: self.outcome,
+                detail: self.detail.clone(),
+                backtrace: self.backtrace.clone(),
+                failed_version: self.failed_version.clone(),
+            })
+        });
+    }
+
+    /// Makes the failures so far final.
+    #[inline]
+    pub(crate) fn confirm_failures(&mut self) {
+        self.before_failures = None;
+    }
+
+    /// Forgets the failures of a unit of work that had read outdated state. Its messages are
+    /// handled again, so those failures decide nothing.
+    #[cold]
+    pub(crate) fn retract_failures(&mut self) {
+        if let Some(before) = self.before_failures.take() {
+            self.messages.truncate(before.messages);
+            self.failed = before.failed;
+            self.outcome = before.outcome;
+            self.detail = before.detail;
+            self.backtrace = before.backtrace;
+            self.failed_version = before.failed_version;
+        }
     }
 
     /// Returns the task's record in its current state, without the fields that are set when the

@@ -93,10 +93,9 @@ impl RolloutState {
         false
     }
 
-    /// Recounts the new version's successful call for `message` as a failure, because its work was
+    /// Counts the new version's successful call for `message` as a failure, because its work was
     /// too large for the store. The current version gets the message next.
     pub(crate) fn count_oversized(&mut self, message: MessageId) {
-        self.tally.next.handled = self.tally.next.handled.saturating_sub(1);
         self.tally.next.failed += 1;
         self.pass_to_current(message, Outcome::Retry);
     }

@@ -63,6 +63,7 @@ mod schedules;
 mod secrets;
 mod shared;
 mod shared_limits;
+mod stale_failures;
 mod state;
 mod steps;
 mod stored_data;

@@ -168,6 +168,7 @@ fn failed_call(
         session.progress.lock().fail(None, outcome, detail, None);
         return Settled::NotTried;
     }
+    session.progress.lock().begin_failure();
     session.note_failure(delivered, &report.end);
     let disposition = session.after_failure(std::slice::from_ref(delivered), report);
     {

@@ -57,6 +57,7 @@ impl Rollout {
                 let (message, fuel) = (header.id, report.fuel);
                 self.succeeded(
                     session,
+                    message,
                     Success::Next {
                         message,
                         fuel,
@@ -118,7 +119,7 @@ impl Rollout {
         }
         let is_paused = self.status.lock().policy.share == 0;
         match fallback {
-            Some(fallback) if is_ok => self.succeeded(session, fallback),
+            Some(fallback) if is_ok => self.succeeded(session, message, fallback),
             // A conflict means that the next version's request made the current version fail.
             Some(fallback) if session.has_request_conflict.load(Ordering::Relaxed) => {
                 self.status.lock().count(fallback);
@@ -126,7 +127,7 @@ impl Rollout {
             // An outage during a pause affects only the current version, and would excuse the next
             // version's later failures.
             None if is_paused => {}
-            None if is_ok => self.succeeded(session, Success::Current { fuel, micros }),
+            None if is_ok => self.succeeded(session, message, Success::Current { fuel, micros }),
             None if is_guest_fault(&report.end) => {
                 self.status.lock().tally.current.add(false, fuel, micros);
             }
@@ -136,11 +137,24 @@ impl Rollout {
         }
     }
 
-    /// Counts a successful call, or postpones that until the database has accepted its work.
-    fn succeeded(&self, session: &LiveSession, success: Success) {
-        match &session.sql {
-            Some(sql) => sql.rollout_successes.lock().push(success),
-            None => self.status.lock().count(success),
+    /// Counts a successful call for `message`, or postpones that until its work has committed.
+    fn succeeded(&self, session: &LiveSession, message: MessageId, success: Success) {
+        if let Some(sql) = &session.sql {
+            return sql.rollout_successes.lock().push(success);
+        }
+        let mut unit = session.unit.lock();
+        if let Success::Fallback(_, ticket, _) = success {
+            // Only outdated state can excuse the new version. Otherwise the regression counts at
+            // once, so that a faulty version gets no further messages.
+            if unit.reads.is_empty() {
+                drop(unit);
+                return self.status.lock().count(success);
+            }
+            self.status.lock().tally.return_group(ticket);
+        }
+        let mut taken = unit.taken.iter_mut();
+        if let Some(taken) = taken.find(|it| it.delivered.message.header.id == message) {
+            taken.rollout_success = Some(Box::new(success));
         }
     }
 

@@ -116,6 +116,7 @@ impl Submitted {
         let mut released = Vec::new();
         let mut progress = task.progress.lock();
         progress.conflicts = 0;
+        progress.confirm_failures();
         progress.put(&self.puts);
         for put in &self.puts {
             task.shared.look_up(&put.queue, |queue_state| {
@@ -144,6 +145,13 @@ impl Submitted {
             }
         }
         drop(progress);
+        if let Some(rollout) = task.rollout.get() {
+            let successes = self
+                .taken
+                .iter()
+                .filter_map(|it| it.rollout_success.as_deref());
+            successes.for_each(|it| rollout.status.lock().count(*it));
+        }
         if canary("untried-messages-stay-held") {
             return;
         }

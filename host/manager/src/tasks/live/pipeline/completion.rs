@@ -48,6 +48,10 @@ impl Pipeline {
             }
             Err(error) => {
                 task.shared.note_refusal(&error);
+                match error {
+                    CommitError::Conflict(_) => task.progress.lock().retract_failures(),
+                    _ => task.progress.lock().confirm_failures(),
+                }
                 let places: Vec<_> = submitted.taken.iter().map(TakenMessage::place).collect();
                 if !canary("refused-unit-stays-held") {
                     task.shared.store.release(submitted.owner, &places);
