@@ -260,6 +260,9 @@ pub struct Needs {
     pub max_message_length: u64,
     pub is_served: bool,
     pub takes_puts: bool,
+    /// Whether the source keeps its messages across a restart. Earlier releases do not send this.
+    #[serde(default)]
+    pub is_durable: bool,
     #[serde(default)]
     pub precautions: Option<Precautions>,
 }

@@ -39,6 +39,8 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
                  it stops. To use the store, restart without --volatile",
                 directory = home.data.display()
             );
+        } else {
+            tracing::info!("\"volatile\" is on, so this host loses all messages when it stops");
         }
         let memory = machine::memory_capacity();
         return Ok(Arc::new(MemoryStore::new(fastrand::u32(..), memory)));
@@ -197,6 +199,7 @@ pub(super) fn start_on(
         retention: retention(config),
         keeps_expired_dead_letters: config.text("expired-dead-letters") == "keep",
         awaits_plugins: true,
+        is_volatile,
         labels: config.labels(),
         ignores_runs_on: home.is_dev,
         databases: Some(Arc::new(pools)),

@@ -124,6 +124,8 @@ pub struct ManagerConfig {
     /// Whether a plugins directory will be scanned after startup. If true, then until the first
     /// scan has finished, an unknown component is reported as compiling instead of missing.
     pub awaits_plugins: bool,
+    /// Whether the store loses all data when the host stops.
+    pub is_volatile: bool,
     /// Whether to pause the host, as [`Handle::pause_host`] does, before the scheduler first runs.
     /// The pause is stored during recovery. If this is false, a stored pause still applies.
     pub starts_paused: bool,
@@ -159,6 +161,7 @@ impl Default for ManagerConfig {
             traces: None,
             probe: None,
             awaits_plugins: false,
+            is_volatile: false,
             starts_paused: false,
             lease_grace: 0,
         }
@@ -229,6 +232,7 @@ impl Manager {
             clock,
             random: random.clone(),
             name: config.name.clone(),
+            is_volatile: config.is_volatile,
             in_flight,
             channels: Channels::over(config.channel_link.take()),
             databases: config.databases.take(),

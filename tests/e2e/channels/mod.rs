@@ -8,3 +8,4 @@ mod operating;
 mod own_name;
 mod reaching;
 pub mod site;
+mod volatile;

@@ -131,6 +131,10 @@ alarms! {
     AuditFailing = "audit-failing",
         "check that the disk responds and has room, and check the owner, permissions and \
          attributes of the files in the audit directory; the host retries automatically";
+    /// A volatile host has received persistent messages over a channel.
+    VolatileReceiver = "volatile-receiver",
+        "stop the senders' channels and consume the messages; then restart this host without \
+         --volatile";
     /// The wall clock was set within the last hour.
     ClockStepped = "clock-stepped",
         "check that the clock is right, and let a time service adjust it gradually; this alarm \
@@ -402,6 +406,7 @@ impl Alarm {
             | Self::ClientsRefused
             | Self::TokenExpiring
             | Self::AuditFailing
+            | Self::VolatileReceiver
             | Self::QueueDeadLetters
             | Self::QueueFailing
             | Self::NoProgress

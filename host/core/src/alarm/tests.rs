@@ -103,6 +103,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "store-damaged",
             "tokens-unusable",
             "audit-failing",
+            "volatile-receiver",
             "clock-stepped",
             "schedule-unserved",
             "circuit-open",

@@ -4,6 +4,7 @@
 //! copies of a batch succeeds. No lock is held, and the request may be cancelled at any time.
 
 use bytes::Bytes;
+use oncue_core::alarm::Alarm;
 use oncue_core::canary::canary;
 use oncue_core::channel::{Position, ReceiverPosition};
 use oncue_core::code::Code;
@@ -244,6 +245,9 @@ impl Channels<'_> {
             // position and stop the channel.
             unit.writes.push(write_row(ASKED, "last", &shared.now()));
         }
+        if shared.is_volatile && unit.puts.iter().any(|it| it.header.persistent) {
+            self.raise_volatile_alarm(from).await?;
+        }
         match commit_and_report(shared, unit, arrivals).await {
             Ok(()) => {}
             Err(
@@ -258,6 +262,19 @@ impl Channels<'_> {
         }
         let position = row.position(origin, shared.now());
         Ok(Some(TransferAnswer::Stands(position)))
+    }
+
+    /// Raises `volatile-receiver`, unless it is already active.
+    async fn raise_volatile_alarm(self, sender: &ManagerName) -> Result<(), ApiError> {
+        let (alarms, alarm) = (self.handle.alarms(), Alarm::VolatileReceiver);
+        if (alarms.counts().iter()).any(|it| it.alarm == alarm && it.active > 0) {
+            return Ok(());
+        }
+        let text = format!(
+            "this host is volatile, so a restart loses the persistent messages that it has \
+             received from queue manager \"{sender}\""
+        );
+        alarms.report_fault(alarm, Some(text)).await
     }
 
     /// Loads the state of the incoming channel from `sender`, or returns an empty state for a new

@@ -107,6 +107,8 @@ pub struct ManagerState {
     pub(crate) time: SteadyTime,
     /// The queue manager's name.
     pub name: String,
+    /// Whether the store loses all data when the host stops.
+    pub(crate) is_volatile: bool,
     /// The scheduler's inbox.
     pub inbox: Arc<Inbox>,
     /// The most recent task records.
@@ -209,6 +211,7 @@ pub(crate) struct StateParts {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Random,
     pub(crate) name: String,
+    pub(crate) is_volatile: bool,
     pub(crate) in_flight: InFlight,
     pub(crate) channels: channel::Channels,
     pub(crate) databases: Option<Arc<dyn Databases>>,
@@ -238,6 +241,7 @@ impl ManagerState {
             clock: parts.clock,
             time: SteadyTime::default(),
             name: parts.name,
+            is_volatile: parts.is_volatile,
             inbox: Arc::new(Inbox::default()),
             records: Records::new(parts.record_bytes),
             failures: Failures::default(),

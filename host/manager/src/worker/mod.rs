@@ -78,6 +78,7 @@ impl Worker {
     ) -> Self {
         offer.instances = offer.instances.or(host.instances());
         let shared = ManagerState::new(StateParts {
+            is_volatile: false,
             store: Arc::new(MemoryStore::new(0, 0)),
             member: None,
             clock,

@@ -120,6 +120,10 @@ impl HomeTable {
                  order, set delivery=fifo at the destination",
             ),
             (
+                needs.is_durable && catalog.shared.is_volatile,
+                "a restart would lose the messages (start that host without --volatile)",
+            ),
+            (
                 catalog.host.store_stopped,
                 "the store is not accepting writes (that host's log gives the cause)",
             ),
