@@ -23,7 +23,7 @@ use super::request_positions::RequestPositions;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
 use crate::queues::{ManagerState, QueueState, state_expiry};
-use crate::tasks::rollout::Success;
+use crate::tasks::rollout::PendingCalls;
 
 /// A message that the unit of work has taken.
 #[derive(Clone, Debug)]
@@ -49,8 +49,8 @@ pub(crate) struct TakenMessage {
     pub(crate) is_done: bool,
     /// Whether the new version in a rollout handled this message.
     pub(crate) is_by_next_version: bool,
-    /// The successful call that a rollout counts once this message's unit of work is durable.
-    pub(crate) rollout_success: Option<Box<Success>>,
+    /// The calls that a rollout counts once this message's unit of work is durable.
+    pub(crate) rollout_calls: Option<Box<PendingCalls>>,
     /// The tracing spans of the handler call for this message. They are not emitted until the
     /// commit is durable.
     pub(crate) trace: Option<Box<CallTrace>>,
@@ -214,7 +214,7 @@ impl OpenUnit {
             accepted_requests: 0,
             is_done: false,
             is_by_next_version: false,
-            rollout_success: None,
+            rollout_calls: None,
             trace: None,
         });
     }

@@ -29,6 +29,14 @@ pub(crate) enum Success {
     Fallback(MessageId, Ticket, Regression),
 }
 
+/// The calls for one message that a rollout counts once their unit of work is durable.
+#[derive(Debug, Default)]
+pub(crate) struct PendingCalls {
+    /// The fuel and the microseconds of the new version's failed call.
+    pub(crate) next_failure: Option<(u64, u64)>,
+    pub(crate) success: Option<Success>,
+}
+
 /// The gradual rollout of a new plugin version. The scheduler and the plugin's tasks share it.
 #[derive(Debug)]
 pub(crate) struct Rollout {
@@ -57,6 +65,14 @@ impl RolloutState {
         } else {
             self.policy.share
         }
+    }
+
+    /// Counts the calls for a message whose unit of work has committed.
+    pub(crate) fn count_pending(&mut self, calls: &PendingCalls) {
+        if let Some((fuel, micros)) = calls.next_failure {
+            self.tally.next.add(false, fuel, micros);
+        }
+        calls.success.into_iter().for_each(|it| self.count(it));
     }
 
     /// Counts a successful call whose work commits.

@@ -23,7 +23,9 @@ struct Overtaken {
 
 impl Handler for Overtaken {
     async fn call(&mut self, _: &Arc<Delivered>) -> CallReport {
-        self.session.state_get("", "balance").expect("readable");
+        self.session
+            .state_get("default", "balance")
+            .expect("readable");
         let Some(end) = self.first_end.take() else {
             return report(CallEnd::Ok);
         };
@@ -67,7 +69,11 @@ fn a_rollout_counts_only_the_call_that_commits() {
         roll_out(&mut rig, &[("rollout.share", "100")]);
         run(&mut rig, first_end);
         let tally = view(&mut rig);
-        assert_eq!((tally.next.handled, tally.regressions), (1, 0));
+        assert_eq!(
+            (tally.next.handled, tally.next.failed, tally.regressions),
+            (1, 0, 0)
+        );
+        assert_eq!(rig.records()[0].outcome, Some(Outcome::Committed));
     }
 }
 

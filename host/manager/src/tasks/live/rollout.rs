@@ -21,7 +21,7 @@ use crate::queues::micros_of;
 use crate::tasks::handler::Handler;
 use crate::tasks::open_unit::Savepoint;
 use crate::tasks::progress::{backtrace, detail, is_guest_fault};
-use crate::tasks::rollout::{Rollout, Success};
+use crate::tasks::rollout::{PendingCalls, Rollout, Success};
 use crate::tasks::target::TargetGate;
 
 impl Rollout {
@@ -81,11 +81,13 @@ impl Rollout {
                 return Ok(report);
             }
             session.called(&report, Duration::from_micros(micros));
-            self.status
-                .lock()
-                .tally
-                .next
-                .add(false, report.fuel, micros);
+            if may_be_outdated(session) {
+                let call = Some((report.fuel, micros));
+                postpone(session, header.id, |calls| calls.next_failure = call);
+                session.progress.lock().begin_failure();
+            } else {
+                (self.status.lock().tally.next).add(false, report.fuel, micros);
+            }
             self.undo(session, delivered, savepoint, &report);
             failure = Some(outcome);
         }
@@ -142,20 +144,13 @@ impl Rollout {
         if let Some(sql) = &session.sql {
             return sql.rollout_successes.lock().push(success);
         }
-        let mut unit = session.unit.lock();
         if let Success::Fallback(_, ticket, _) = success {
-            // Only outdated state can excuse the new version. Otherwise the regression counts at
-            // once, so that a faulty version gets no further messages.
-            if unit.reads.is_empty() {
-                drop(unit);
+            if !may_be_outdated(session) {
                 return self.status.lock().count(success);
             }
             self.status.lock().tally.return_group(ticket);
         }
-        let mut taken = unit.taken.iter_mut();
-        if let Some(taken) = taken.find(|it| it.delivered.message.header.id == message) {
-            taken.rollout_success = Some(Box::new(success));
-        }
+        postpone(session, message, |calls| calls.success = Some(success));
     }
 
     fn side(&self, ticket: Ticket, delivered: &Delivered) -> Side {
@@ -226,6 +221,21 @@ impl LiveSession {
         };
         let success = sql.rollout_successes.lock().pop();
         success.is_some_and(|it| rollout.status.lock().count_refused(it))
+    }
+}
+
+/// Returns whether a state conflict could still excuse a failure of the new version. Any other
+/// failure counts at once, so that a faulty version gets no further messages.
+fn may_be_outdated(session: &LiveSession) -> bool {
+    session.sql.is_none() && !session.unit.lock().reads.is_empty()
+}
+
+/// Uses `record` to add a call to those that count when the work on `message` has committed.
+fn postpone(session: &LiveSession, message: MessageId, record: impl FnOnce(&mut PendingCalls)) {
+    let mut unit = session.unit.lock();
+    let mut taken = unit.taken.iter_mut();
+    if let Some(taken) = taken.find(|it| it.delivered.message.header.id == message) {
+        record(taken.rollout_calls.get_or_insert_default());
     }
 }
 

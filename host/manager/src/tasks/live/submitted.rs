@@ -146,11 +146,11 @@ impl Submitted {
         }
         drop(progress);
         if let Some(rollout) = task.rollout.get() {
-            let successes = self
+            let calls = self
                 .taken
                 .iter()
-                .filter_map(|it| it.rollout_success.as_deref());
-            successes.for_each(|it| rollout.status.lock().count(*it));
+                .filter_map(|it| it.rollout_calls.as_deref());
+            calls.for_each(|it| rollout.status.lock().count_pending(it));
         }
         if canary("untried-messages-stay-held") {
             return;
