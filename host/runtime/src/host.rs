@@ -108,6 +108,7 @@ impl WasmTaskHost {
     /// reach.
     #[must_use]
     pub fn with_network(mut self, network: Network) -> Self {
+        self.workers.lingering = network.lingering.clone();
         self.network = Arc::new(network);
         self
     }

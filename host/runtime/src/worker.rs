@@ -25,6 +25,7 @@ use tokio::runtime::{Handle, Runtime};
 
 use self::meter::Meter;
 use crate::engine::Sandbox;
+use crate::network::lingering::Lingering;
 
 pub(crate) mod meter;
 
@@ -227,6 +228,8 @@ pub(crate) struct Workers {
     pool: Arc<WorkerPool>,
     threads: Vec<JoinHandle<()>>,
     timers: Option<Runtime>,
+    /// The connections that need `timers` to send the rest of their data.
+    pub(crate) lingering: Lingering,
 }
 
 impl Workers {
@@ -252,6 +255,7 @@ impl Workers {
             pool,
             threads: Vec::new(),
             timers: None,
+            lingering: Lingering::default(),
         };
         for number in 0..count.max(1) {
             let (pool, handle) = (Arc::clone(&workers.pool), timers.handle().clone());
@@ -344,6 +348,7 @@ impl Drop for Workers {
             let future = work.future.lock().take();
             drop(future);
         }
+        self.lingering.wait();
         if let Some(timers) = self.timers.take() {
             // Do not block, because this may be called from within another runtime.
             timers.shutdown_background();

@@ -107,8 +107,8 @@ impl Drop for Guest {
         if self.http.filter.permits.is_some() {
             unfinished::abort_bodies(&mut self.table);
         }
-        if let Some(sockets) = &mut self.sockets {
-            sockets.finish(&mut self.table);
+        if let (Some(sockets), Some(network)) = (&mut self.sockets, self.http.network()) {
+            sockets.finish(&mut self.table, network);
         }
     }
 }

@@ -7,11 +7,11 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use self::intercept::Interceptor;
+use self::lingering::Lingering;
 use self::pool::Pool;
 use self::proxy::Proxies;
 use self::quota::SocketQuota;
@@ -21,13 +21,11 @@ mod backlog;
 pub(crate) mod client_certs;
 pub(crate) mod connection;
 pub mod intercept;
+pub(crate) mod lingering;
 pub(crate) mod pool;
 pub(crate) mod proxy;
 pub(crate) mod quota;
 pub(crate) mod tls;
-
-/// How long the host keeps a connection open to send data that a handler has finished writing.
-pub(crate) const LINGER_TIME: Duration = Duration::from_secs(60);
 
 /// The operator's settings for handlers' outgoing connections.
 #[derive(Clone, Default)]
@@ -87,6 +85,7 @@ pub struct Network {
     pub(crate) proxies: Arc<Proxies>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) sockets: Arc<SocketQuota>,
+    pub(crate) lingering: Lingering,
     /// Whether sockets are refused even to handlers that have permission to use them.
     pub(crate) forbids_sockets: bool,
     pub(crate) interceptor: Arc<Mutex<Option<Arc<dyn Interceptor>>>>,

@@ -23,9 +23,10 @@ use super::permits::Permits;
 use super::{
     BETWEEN_BYTES_TIME, Bounded, CONNECT_TIME, Driver, FIRST_BYTE_TIME, MAX_BODY, check_size,
 };
+use crate::network::Network;
 use crate::network::connection::{Connection, Route};
+use crate::network::lingering::{LINGER_TIME, LingerGuard};
 use crate::network::pool::{self, Key, Pool};
-use crate::network::{LINGER_TIME, Network};
 
 /// How long to wait, after the guest has dropped a response, for the connection to become reusable.
 /// A connection that is still busy after this time is closed.
@@ -69,7 +70,7 @@ impl Client {
             connection,
             idle_time: pool::idle_time(response.headers()),
             key: route.key,
-            is_accepted: response.status().is_success(),
+            accepted: (response.status().is_success()).then(|| self.network.lingering.enter()),
             _permits: permits,
         };
         // The driver is dropped with the response, which closes this channel.
@@ -185,8 +186,8 @@ struct Busy {
     connection: Connection,
     key: Key,
     idle_time: Duration,
-    /// Whether the response reports success, so that the server still expects the whole request.
-    is_accepted: bool,
+    /// Present if the response reports success, so that the server still expects the whole request.
+    accepted: Option<LingerGuard>,
     _permits: [OwnedSemaphorePermit; 3],
 }
 
@@ -206,7 +207,9 @@ impl Busy {
             ready = self.connection.sender.ready() => ready.is_ok(),
             () = abandoned => false,
         };
-        if self.is_accepted && timeout(LINGER_TIME, self.connection.drain()).await != Ok(true) {
+        if self.accepted.is_some()
+            && timeout(LINGER_TIME, self.connection.drain()).await != Ok(true)
+        {
             tracing::warn!(
                 process = %self.key.process,
                 "a request to {host}:{port} was truncated, because the server reported success and \
@@ -304,7 +307,7 @@ mod tests {
                     tls_generation: None,
                 },
                 idle_time: Duration::ZERO,
-                is_accepted: true,
+                accepted: Some(Network::default().lingering.enter()),
                 _permits: [(); 3].map(|()| permit().expect("free")),
             };
             tokio::spawn(busy.release(Arc::default(), oneshot::channel().1));

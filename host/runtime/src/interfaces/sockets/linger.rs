@@ -10,13 +10,17 @@ use wasmtime_wasi::p2::pipe::ClosedOutputStream;
 use wasmtime_wasi::p2::{DynOutputStream, StreamError};
 use wasmtime_wasi::runtime::with_ambient_tokio_runtime;
 
-use crate::network::LINGER_TIME;
+use crate::network::lingering::{LINGER_TIME, Lingering};
 use crate::network::quota::Reservation;
 
 /// Keeps the output streams in `table` open until their data is sent. Their sockets count towards
 /// `reserved` until then.
 #[cold]
-pub(super) fn finish_writes(table: &mut ResourceTable, reserved: Reservation) {
+pub(super) fn finish_writes(
+    table: &mut ResourceTable,
+    reserved: Reservation,
+    lingering: &Lingering,
+) {
     let streams = (table.iter_mut()).filter_map(|it| it.downcast_mut::<DynOutputStream>());
     let pending = Vec::from_iter(streams.filter_map(|stream| {
         let is_pending = stream.flush().is_ok() && matches!(stream.check_write(), Ok(0));
@@ -25,7 +29,9 @@ pub(super) fn finish_writes(table: &mut ResourceTable, reserved: Reservation) {
     if pending.is_empty() {
         return;
     }
+    let guard = lingering.enter();
     let finish = async move {
+        let _guard = guard;
         if timeout(LINGER_TIME, drain(pending)).await != Ok(true) {
             tracing::warn!(
                 process = %reserved.process(),
@@ -64,7 +70,8 @@ mod tests {
         let mut table = ResourceTable::new();
         table.push(stream).expect("the table has room");
         let process = "p".parse().expect("a name");
-        finish_writes(&mut table, Reservation::new(Arc::default(), process));
+        let reserved = Reservation::new(Arc::default(), process);
+        finish_writes(&mut table, reserved, &Lingering::default());
         drop(table);
         let received = far.read_to_end(&mut Vec::new()).await;
         assert_eq!(received.expect("readable"), 1_000);

@@ -70,9 +70,9 @@ pub(super) struct Sockets {
 
 impl Sockets {
     /// Lets the writes that are in progress complete. Call this when the instance ends.
-    pub(super) fn finish(&mut self, table: &mut ResourceTable) {
+    pub(super) fn finish(&mut self, table: &mut ResourceTable, network: &Network) {
         if let Some(reserved) = self.reserved.take() {
-            linger::finish_writes(table, reserved);
+            linger::finish_writes(table, reserved, &network.lingering);
         }
     }
 
