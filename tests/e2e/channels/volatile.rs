@@ -6,8 +6,9 @@ use super::site::Site;
 fn a_volatile_manager_refuses_a_move_and_raises_an_alarm_for_persistent_messages() {
     let (paris, mut berlin) = (Site::start("paris"), Site::new("berlin"));
     berlin.restart(&["--volatile"]);
+    let rights = ["--transfer", "--put", "--get", "--browse"].map(|right| [right, "*"]);
     for (site, other) in [(&paris, &berlin), (&berlin, &paris)] {
-        site.connect(other);
+        site.connect_with(other, &other.url, rights.as_flattened());
         site.says("queue define orders trigger=none home=paris", 0, "");
     }
     paris.says("queue move orders --to berlin", 4, "--volatile");
