@@ -59,8 +59,8 @@ struct ScheduleEntry {
     skipped_since: Option<Timestamp>,
     /// The unprocessed message that caused the schedule to skip its latest run, if any.
     skipped_for: Option<MessageId>,
-    /// When the due run began to wait for its plugin's manifest. That wait does not make it late.
-    awaits_manifest_since: Option<Timestamp>,
+    /// How long the due run has waited for its plugin's manifest. That wait does not make it late.
+    manifest_wait: Millis,
 }
 
 /// Every schedule, ordered by when it must be checked next.
@@ -164,6 +164,9 @@ impl Schedules {
             return true;
         }
         let position = known.map_or(Position::at(now), |known| known.replaced(now));
+        if let Some(known) = known.filter(|it| it.look.is_some() && position.carried().is_none()) {
+            known.warn_of_passed_time(queue, &schedule.timetable(), now);
+        }
         self.restore(queue, schedule, position, now);
         position.carried().is_some()
     }
@@ -191,7 +194,7 @@ impl Schedules {
             look: None,
             skipped_since: None,
             skipped_for: None,
-            awaits_manifest_since: None,
+            manifest_wait: 0,
         };
         self.entries.insert(queue.clone(), entry);
         self.look_at(queue, first);
@@ -336,6 +339,17 @@ impl ScheduleEntry {
             Some(_) => self.position.replaced(&self.timetable, now),
             // Without a next check, the due run is already being committed.
             None => Position::at(now),
+        }
+    }
+
+    /// Logs a warning if the `new` times have a run since this schedule's last one, because that
+    /// run is never put.
+    fn warn_of_passed_time(&self, queue: &QueueName, new: &Timetable, now: Timestamp) {
+        if let Some(due) = new.due(self.position.last, now) {
+            let time = new.written(due.at);
+            tracing::warn!(%queue,
+                "the schedule's new times apply from now on, so no message is put for {time}. If \
+                 you need that run, use \"oncue schedule run {queue}\"");
         }
     }
 

@@ -246,9 +246,8 @@ fn a_run_that_was_missed_during_downtime_follows_the_present_manifest() {
     for (manifest, runs) in [(&hourly[..], 1), (&[], 0)] {
         let mut rig = Rig::new();
         rig.plugin("echo", &[], &[("echo", &hourly)]);
-        (0..59).for_each(|_| rig.advance(60_000));
         let mut rig = rig.reopen(awaiting(), Vec::new());
-        rig.advance(90_000);
+        rig.advance(3_600_000);
         // An embedded manifest is known only once the component has loaded.
         let mut loading = update("echo", PluginState::Compiling, &[], &[]);
         loading.definitions = None;
@@ -256,8 +255,40 @@ fn a_run_that_was_missed_during_downtime_follows_the_present_manifest() {
         let handle = rig.handle.clone();
         rig.ask(handle.plugins().mark_read()).expect("it runs");
         rig.advance(1_000);
+        assert!(rig.ask(handle.queues().run_schedule(name("echo"))).is_err());
         assert_eq!(rig.depth("echo"), 0);
         rig.plugin("echo", &[], &[("echo", manifest)]);
+        rig.advance(1_000);
+        assert_eq!(rig.depth("echo"), runs);
+    }
+}
+
+#[test]
+fn only_the_wait_for_a_manifest_excuses_a_late_run() {
+    for (is_paused, runs) in [(false, 1), (true, 0)] {
+        let mut manifest = update("echo", ready("echo", "1"), &[], &[("echo", &[])]);
+        let patch = serde_json::json!({"schedule": {"cron": "0 * * * *", "missed": "skip"}});
+        let definitions = manifest.definitions.as_mut().expect("a manifest");
+        definitions.queues[0].1 = serde_json::from_value(patch).expect("valid");
+        let mut rig = Rig::new();
+        rig.update(manifest.clone()).expect("taken");
+        let config = ManagerConfig {
+            awaits_plugins: true,
+            ..ManagerConfig::default()
+        };
+        let mut rig = rig.reopen(config, Vec::new());
+        let handle = rig.handle.clone();
+        let due = rig
+            .ask(handle.queues().get(name("echo")))
+            .expect("a queue")
+            .next_scheduled;
+        let now = rig.ask(handle.status()).expect("a status").now;
+        rig.advance(due.expect("a time").since(now));
+        (0..900).for_each(|_| rig.advance(100));
+        rig.ask(handle.pause_host(is_paused)).expect("it runs");
+        rig.update(manifest).expect("taken");
+        rig.advance(if is_paused { 100_000 } else { 100 });
+        rig.ask(handle.pause_host(false)).expect("it runs");
         rig.advance(1_000);
         assert_eq!(rig.depth("echo"), runs);
     }

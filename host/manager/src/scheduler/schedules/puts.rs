@@ -153,7 +153,7 @@ impl Schedules {
                 ScheduleAction::Wait(look) => self.look_at(&queue, look),
                 ScheduleAction::AwaitManifest => {
                     if let Some(entry) = self.entries.get_mut(&queue) {
-                        entry.awaits_manifest_since.get_or_insert(wall);
+                        entry.manifest_wait += MANIFEST_POLL;
                     }
                     self.look_at(&queue, Some(wall.after(MANIFEST_POLL)));
                 }
@@ -252,12 +252,11 @@ impl Schedules {
             // The queue may have moved after the backup, and its new home would make this run too.
             return ScheduleAction::Wait(Some(now.after(AGAIN)));
         }
-        let first_try = known.awaits_manifest_since.unwrap_or(now);
-        if is_manifest_pending(catalog, entry) && now.since(first_try) < MANIFEST_TIMEOUT {
+        if is_manifest_pending(catalog, entry) && known.manifest_wait < MANIFEST_TIMEOUT {
             return ScheduleAction::AwaitManifest;
         }
-        let is_late =
-            first_try.since(due.at) > IN_TIME + now.since(search.began).min(SEARCH_TIMEOUT);
+        let excused = known.manifest_wait + now.since(search.began).min(SEARCH_TIMEOUT);
+        let is_late = now.since(due.at) > IN_TIME + excused;
         if schedule.missed == Missed::Skip && is_late {
             return ScheduleAction::Skip(due.at, known.position.done(due.at));
         }
@@ -332,7 +331,7 @@ impl Schedules {
         let Some(entry) = self.entries.get_mut(queue) else {
             return;
         };
-        entry.awaits_manifest_since = None;
+        entry.manifest_wait = 0;
         entry.position = entry.position.done(at).resumed(&entry.timetable, now, 0);
         let next = entry.timetable.next(entry.position.last);
         self.look_at(queue, next);
@@ -390,7 +389,7 @@ fn find_run(shared: &ManagerState, queue: &QueueName, search: &mut Search) -> Op
 
 /// Returns whether the queue's schedule is from a manifest that the host has not read since it
 /// started. The manifest may have changed or removed the schedule while the host was down.
-fn is_manifest_pending(catalog: &Catalog, entry: &QueueEntry) -> bool {
+pub(super) fn is_manifest_pending(catalog: &Catalog, entry: &QueueEntry) -> bool {
     if entry.definition.origin("schedule") != Origin::Manifest {
         return false;
     }

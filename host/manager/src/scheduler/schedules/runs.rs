@@ -14,6 +14,7 @@ use oncue_core::unit_of_work::Unit;
 
 use super::Schedules;
 use super::message::scheduled_put;
+use super::puts::is_manifest_pending;
 use super::stored::last_run_row;
 use crate::contract::error::ApiError;
 use crate::scheduler::catalog::Catalog;
@@ -36,6 +37,13 @@ pub(crate) fn run_schedule(
         let text = format!("queue \"{queue}\" has no schedule; see \"oncue schedule list\"");
         ApiError::new(Code::NotFound, text)
     })?;
+    if is_manifest_pending(catalog, entry) {
+        let text = format!(
+            "the schedule of queue \"{queue}\" is from a manifest that the host has not read yet; \
+             run \"oncue plugin wait\" and try again"
+        );
+        return Err(ApiError::new(Code::PluginLoading, text));
+    }
     catalog.shared.check_no_move(&queue)?;
     catalog.shared.check_home(&queue, attributes)?;
     if !attributes.put {
