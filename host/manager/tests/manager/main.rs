@@ -13,6 +13,7 @@ mod alarms;
 mod amqp_messages;
 mod backups;
 mod batches;
+mod batches;
 mod change;
 mod channels;
 mod circuits;

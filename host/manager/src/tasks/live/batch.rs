@@ -43,7 +43,11 @@ pub(super) async fn call_all<H: Handler>(
             // A task is asked to end when its process definition changes. The remaining messages
             // must not run with grants that may have been revoked.
             let is_ending = session.signals.stop_at_boundary.load(Ordering::SeqCst);
-            if is_ending || is_batch_full(session, index) || session.needs_own_transactions() {
+            if is_ending
+                || is_batch_full(session, index)
+                || session.needs_own_transactions()
+                || has_expired(session, index)
+            {
                 calls.failed = true;
                 break;
             }
@@ -68,6 +72,14 @@ pub(super) async fn call_all<H: Handler>(
         }
     }
     Ok(calls)
+}
+
+/// Returns whether message `index` of the open unit of work expired during the earlier calls.
+fn has_expired(session: &LiveSession, index: usize) -> bool {
+    let unit = session.unit.lock();
+    let expires = (unit.taken.get(index)).and_then(|it| it.delivered.message.header.expires);
+    // A delivered message has wall-clock times.
+    expires.is_some_and(|time| time <= session.shared.wall())
 }
 
 async fn call_one<H: Handler>(

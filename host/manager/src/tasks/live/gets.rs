@@ -31,6 +31,7 @@ impl LiveSession {
         let queue = options.queue.as_ref().unwrap_or(&self.spec.queue);
         self.probe(SessionCall::Get(queue))?;
         let queue_state = self.may_get(queue)?;
+        self.check_read_in_batch(queue)?;
         if queue_state.declared.is_some() {
             self.begin_declared_get(&queue_state, &options)?;
         }
@@ -285,6 +286,7 @@ impl LiveSession {
     ) -> Result<Page, PortError> {
         self.probe(SessionCall::Browse(queue))?;
         self.may_browse(queue)?;
+        self.check_read_in_batch(queue)?;
         self.pipeline.flush_for_guest(self).await?;
         self.unit.lock().call_reads.browsed = true;
         let browse = Browse {

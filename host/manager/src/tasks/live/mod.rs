@@ -10,6 +10,7 @@ mod fetch_size;
 mod gets;
 mod idle_wait;
 mod mode;
+mod own_queue;
 pub(super) mod pipeline;
 pub(super) mod polling;
 mod recording;
