@@ -17,6 +17,7 @@ pub(crate) struct ChangeLock(Mutex<bool>);
 
 impl Session {
     /// Runs `work`, which checks and makes a change, while no other restricted caller does so.
+    /// `work` must not wait for anything that a client controls.
     pub(crate) async fn serialized<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         if self.identity().role.gives(Right::Define) {
             return work.await;
@@ -25,6 +26,7 @@ impl Session {
         if *is_unfinished {
             self.handle().finish_commands().await?;
         }
+        self.check_credentials()?;
         *is_unfinished = true;
         let result = work.await;
         *is_unfinished = false;

@@ -120,7 +120,7 @@ impl Session {
     }
 
     /// Checks that the client's credentials are still valid. Call this after waiting for a request
-    /// body, because they may have changed in the meantime.
+    /// body or a lock, because they may have changed in the meantime.
     ///
     /// # Errors
     /// Returns `not-authorized` if the token or console session is no longer valid. Returns
@@ -135,8 +135,8 @@ impl Session {
             return Err(WaitingCaller::error());
         }
         if caller.was_altered() {
-            let detail = "the access token's rights changed while the request's body was being \
-                received, so the request had no effect; repeat the request";
+            let detail = "the access token's rights changed while the request was in progress, so \
+                the request had no effect; repeat the request";
             return Err(ApiError::new(Code::TimedOut, detail));
         }
         Ok(())

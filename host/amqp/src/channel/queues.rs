@@ -105,7 +105,7 @@ impl Queues {
     pub(super) fn usable(&self, context: &Context, name: &str) -> Result<QueueName> {
         let queue = self.resolve(name)?;
         let declared = context.client.session.declared();
-        let access = declared.check_access(&queue, &context.shared.owner);
+        let access = declared.check_use(&queue, &context.shared.owner);
         access.map_err(|error| refuse(context, &queue, &error))?;
         Ok(queue)
     }

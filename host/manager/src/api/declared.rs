@@ -194,6 +194,16 @@ impl Declared<'_> {
     pub async fn create(self, queue: NewQueue) -> Result<bool, ApiError> {
         self.shared.require_amqp()?;
         self.await_deletion(&queue.name).await?;
+        self.create_at_once(queue).await
+    }
+
+    /// Creates a queue like [`Self::create`], but returns false instead of waiting if a queue of
+    /// that name is being deleted.
+    ///
+    /// # Errors
+    /// Fails like [`Self::create`].
+    pub async fn create_at_once(self, queue: NewQueue) -> Result<bool, ApiError> {
+        self.shared.require_amqp()?;
         if queue.declaration.arguments.expires.is_some() {
             queue.connection.note_expiring(&queue.name);
         }

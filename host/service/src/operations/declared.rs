@@ -143,13 +143,16 @@ impl Declared<'_> {
             if let Some(found) = declared.redeclare(name, &queue.declaration, &queue.connection)? {
                 return Ok(found);
             }
+            if !is_private {
+                self.authorize(DeclareQueue, OnQueue(name))?;
+                declared.await_deletion(name).await?;
+            }
             let create = async {
                 if !is_private {
-                    self.authorize(DeclareQueue, OnQueue(name))?;
                     self.check_diversion(name, &queue.declaration.arguments)?;
                 }
                 self.check_dead_lettering(&queue.declaration.arguments)?;
-                declared.create(queue.clone()).await
+                declared.create_at_once(queue.clone()).await
             };
             // No other request can know the name of a private queue yet.
             let is_created = match is_private {
@@ -235,6 +238,18 @@ impl Declared<'_> {
             .declared()
             .check_access(queue, owner.connection());
         checked.or_else(|error| self.require_any(queue, Right::Get).and(Err(error)))
+    }
+
+    /// Checks like [`Self::check_access`] before an operation that needs a right on `queue`.
+    ///
+    /// Another token's hidden queue passes, so that the operation itself is denied and audited as
+    /// it would be for a missing queue.
+    pub fn check_use(self, queue: &QueueName, owner: &QueueOwner) -> Result<()> {
+        let (declared, identity) = (self.handle().declared(), self.identity());
+        match identity.sees(queue) || declared.is_exclusive_to(queue, &identity.name) {
+            true => self.check_access(queue, owner),
+            false => Ok(()),
+        }
     }
 
     /// Waits until any automatic deletion of `queue` and its bindings has finished. For example, an

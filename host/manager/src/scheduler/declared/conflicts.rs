@@ -62,7 +62,9 @@ pub(crate) fn restore_declared_defaults(
         matches!(patch.default_expiry, Some(Change::Reset)) && is_unset("default-expiry");
     let resets_delivery = matches!(patch.delivery, Some(Change::Reset)) && is_unset("delivery");
     let resets_depth = matches!(patch.max_depth, Some(Change::Reset)) && is_unset("max-depth");
-    if (resets_expiry || resets_delivery || resets_depth)
+    let resets_length =
+        matches!(patch.max_message_length, Some(Change::Reset)) && is_unset("max-message-length");
+    if (resets_expiry || resets_delivery || resets_depth || resets_length)
         && let Some(state) = shared.queue_state(queue)
         && let Some(declaration) = state.declaration()
     {
@@ -70,6 +72,7 @@ pub(crate) fn restore_declared_defaults(
         definition.alter(&QueuePatch {
             default_expiry: implied.default_expiry.filter(|_| resets_expiry),
             max_depth: implied.max_depth.filter(|_| resets_depth),
+            max_message_length: implied.max_message_length.filter(|_| resets_length),
             delivery: implied.delivery.filter(|_| resets_delivery),
             ..QueuePatch::default()
         });

@@ -378,8 +378,10 @@ impl Deletion {
         self.cursor = page.next;
         for browsed in page.messages {
             let id = browsed.message.header.id;
+            // A leased message does not expire, so waiting for it could take hours.
+            let is_leased = matches!(browsed.state, MessageState::Leased(_));
             if browsed.state != MessageState::InUnit
-                && !shared.is_overdue(&self.queue, &browsed.message)
+                && (is_leased || !shared.is_overdue(&self.queue, &browsed.message))
                 && shared.store.take_any(owner, queue, id)?.is_some()
             {
                 self.has_persistent |= browsed.message.header.persistent;
