@@ -30,7 +30,7 @@ pub(crate) enum Success {
 }
 
 /// The calls for one message that a rollout counts once their unit of work is durable.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct PendingCalls {
     /// The fuel and the microseconds of the new version's failed call.
     pub(crate) next_failure: Option<(u64, u64)>,
