@@ -12,7 +12,7 @@ mod alarm_queues;
 mod alarms;
 mod amqp_messages;
 mod backups;
-mod batches;
+mod batch_visibility;
 mod batches;
 mod change;
 mod channels;
