@@ -40,7 +40,7 @@ type Stream = Box<dyn Transport>;
 pub(crate) struct Connection {
     pub(crate) sender: SendRequest<WasiBody>,
     pub(super) opened: Instant,
-    backlog: Backlog,
+    pub(crate) backlog: Backlog,
     io: AbortOnDropJoinHandle<hyper::Result<()>>,
 }
 
@@ -70,10 +70,6 @@ impl Connection {
                 return self.backlog.is_empty();
             }
             sleep(DRAIN_POLL).await;
-            if self.backlog.is_empty() {
-                // hyper may only be between two chunks of the body.
-                sleep(DRAIN_POLL).await;
-            }
         }
         true
     }

@@ -26,10 +26,14 @@ impl Lingering {
         LingerGuard(self.clone())
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
     /// Blocks until no connection has unsent data. Logs a warning if that takes too long.
     pub(crate) fn wait(&self) {
         let began = Instant::now();
-        while let count @ 1.. = self.0.load(Ordering::Relaxed) {
+        while let count @ 1.. = self.count() {
             if began.elapsed() >= STOP_TIME {
                 return tracing::warn!(
                     "the stop closed {count} of the handlers' connections before all their data \
@@ -60,6 +64,6 @@ mod tests {
             drop(guard);
         });
         lingering.wait();
-        assert_eq!(lingering.0.load(Ordering::Relaxed), 0);
+        assert_eq!(lingering.count(), 0);
     }
 }

@@ -60,6 +60,8 @@ impl Client {
             Bounded::new(body, MAX_BODY, over).boxed_unsync()
         });
         let (connection, mut response) = self.exchange(&route, request, times).await?;
+        let is_accepted = response.status().is_success();
+        connection.backlog.set_refused(!is_accepted);
         let has_body = !response.body().is_end_stream();
         if has_body {
             check_transfer_coding(response.headers())?;
@@ -70,7 +72,7 @@ impl Client {
             connection,
             idle_time: pool::idle_time(response.headers()),
             key: route.key,
-            accepted: (response.status().is_success()).then(|| self.network.lingering.enter()),
+            accepted: is_accepted.then(|| self.network.lingering.enter()),
             _permits: permits,
         };
         // The driver is dropped with the response, which closes this channel.
@@ -106,7 +108,9 @@ impl Client {
                 Some(connection) => connection,
                 None => route.connect(&self.network, connect).await?,
             };
-            let sending = connection.sender.try_send_request(request);
+            connection.backlog.set_refused(false);
+            let tracked = request.map(|body| connection.backlog.track(body));
+            let sending = connection.sender.try_send_request(tracked);
             let sent = timeout(first_byte, sending).await;
             let mut error = match sent.map_err(|_elapsed| Error::ConnectionReadTimeout)? {
                 Ok(response) => return Ok((connection, response)),
@@ -287,15 +291,22 @@ mod tests {
     async fn a_finished_body_is_sent_whole_after_an_early_response() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-        for header in ["", "connection: close\r\n"] {
+        let close = "connection: close\r\n";
+        for (header, half_closes) in [("", false), (close, false), (close, true)] {
             let (client, mut server) = tokio::io::duplex(1 << 16);
             let mut connection = Connection::over(client).await.expect("a connection");
             let body = http_body_util::Full::new(Bytes::from(vec![b'~'; 4 << 19]));
-            let request = Request::post("/").body(body.map_err(|it| match it {}).boxed_unsync());
+            let body = connection
+                .backlog
+                .track(body.map_err(|it| match it {}).boxed_unsync());
+            let request = Request::post("/").body(body);
             let response = connection.sender.send_request(request.expect("valid"));
             server.read_u8().await.expect("the start of the request");
             let head = format!("HTTP/1.1 202 Accepted\r\n{header}content-length: 0\r\n\r\n");
             server.write_all(head.as_bytes()).await.expect("open");
+            if half_closes {
+                server.shutdown().await.expect("open");
+            }
             drop(response.await.expect("a response"));
             let permit = || Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned();
             let busy = Busy {

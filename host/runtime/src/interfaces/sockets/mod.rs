@@ -34,6 +34,7 @@ use crate::network::quota::{MAX_HOST_SOCKETS, MAX_PROCESS_SOCKETS, Reservation};
 use crate::sink::cut;
 use crate::stop::Stop;
 
+mod graceful_close;
 mod linger;
 mod metered;
 mod tls;
@@ -289,6 +290,9 @@ fn finish_connect(guest: &mut Guest, socket: Socket) -> Returned<Streams> {
         let token = Arc::new(());
         let connections = &mut guest.sockets.get_or_insert_default().connections;
         connections.push((Some(index), Arc::downgrade(&token)));
+        if let Some(network) = guest.http.network() {
+            graceful_close::wrap(guest.table.get_mut(input)?, &network.lingering);
+        }
         metered::limit_input(guest.table.get_mut(input)?, Arc::clone(&token));
         metered::limit_output(guest.table.get_mut(output)?, token);
     }
