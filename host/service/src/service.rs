@@ -143,6 +143,11 @@ impl Service {
         self.0.handle.manager_name()
     }
 
+    /// Records that this manager has executed a request that another manager forwarded to it.
+    pub fn note_forwarded_request(&self) {
+        self.0.handle.homes().note_forwarded_request();
+    }
+
     /// Returns the id of the store, which changes at a restore or a repair.
     #[must_use]
     pub fn store_origin(&self) -> u32 {

@@ -131,7 +131,7 @@ alarms! {
     AuditFailing = "audit-failing",
         "check that the disk responds and has room, and check the owner, permissions and \
          attributes of the files in the audit directory; the host retries automatically";
-    /// A volatile host has received persistent messages over a channel.
+    /// A volatile host stores messages for another queue manager.
     VolatileReceiver = "volatile-receiver",
         "stop the senders' channels and consume the messages; then restart this host without \
          --volatile";

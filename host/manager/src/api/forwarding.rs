@@ -99,6 +99,11 @@ impl fmt::Debug for ForwardReporter {
 }
 
 impl Homes<'_> {
+    /// Records that this manager has executed a request that another manager forwarded to it.
+    pub fn note_forwarded_request(self) {
+        self.shared.volatility.note_sender();
+    }
+
     /// Returns the id of the local store, for the response to a forwarded request.
     #[must_use]
     pub fn store_origin(self) -> u32 {

@@ -4,7 +4,6 @@
 //! copies of a batch succeeds. No lock is held, and the request may be cancelled at any time.
 
 use bytes::Bytes;
-use oncue_core::alarm::Alarm;
 use oncue_core::canary::canary;
 use oncue_core::channel::{Position, ReceiverPosition};
 use oncue_core::code::Code;
@@ -170,6 +169,10 @@ impl Channels<'_> {
                 "has the same number as the previous batch; give it the next number".to_owned(),
             ));
         }
+        let mut messages = transfer.batch.iter().flat_map(|it| &it.messages);
+        if messages.any(|it| it.persistent) {
+            self.shared.volatility.note_sender();
+        }
         transfer.deduct_transit(self.shared.now());
         for _ in 0..PLANS {
             self.handle.check_owner()?;
@@ -245,9 +248,6 @@ impl Channels<'_> {
             // position and stop the channel.
             unit.writes.push(write_row(ASKED, "last", &shared.now()));
         }
-        if shared.is_volatile && unit.puts.iter().any(|it| it.header.persistent) {
-            self.raise_volatile_alarm(from).await?;
-        }
         match commit_and_report(shared, unit, arrivals).await {
             Ok(()) => {}
             Err(
@@ -262,19 +262,6 @@ impl Channels<'_> {
         }
         let position = row.position(origin, shared.now());
         Ok(Some(TransferAnswer::Stands(position)))
-    }
-
-    /// Raises `volatile-receiver`, unless it is already active.
-    async fn raise_volatile_alarm(self, sender: &ManagerName) -> Result<(), ApiError> {
-        let (alarms, alarm) = (self.handle.alarms(), Alarm::VolatileReceiver);
-        if (alarms.counts().iter()).any(|it| it.alarm == alarm && it.active > 0) {
-            return Ok(());
-        }
-        let text = format!(
-            "this host is volatile, so a restart loses the persistent messages that it has \
-             received from queue manager \"{sender}\""
-        );
-        alarms.report_fault(alarm, Some(text)).await
     }
 
     /// Loads the state of the incoming channel from `sender`, or returns an empty state for a new

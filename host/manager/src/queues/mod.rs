@@ -45,6 +45,7 @@ mod state;
 pub(crate) mod state_expiry;
 mod tenure;
 pub(crate) mod versions;
+mod volatility;
 pub(crate) mod wake;
 
 use std::collections::HashMap;
@@ -107,8 +108,7 @@ pub struct ManagerState {
     pub(crate) time: SteadyTime,
     /// The queue manager's name.
     pub name: String,
-    /// Whether the store loses all data when the host stops.
-    pub(crate) is_volatile: bool,
+    pub(crate) volatility: volatility::Volatility,
     /// The scheduler's inbox.
     pub inbox: Arc<Inbox>,
     /// The most recent task records.
@@ -241,7 +241,7 @@ impl ManagerState {
             clock: parts.clock,
             time: SteadyTime::default(),
             name: parts.name,
-            is_volatile: parts.is_volatile,
+            volatility: volatility::Volatility::new(parts.is_volatile),
             inbox: Arc::new(Inbox::default()),
             records: Records::new(parts.record_bytes),
             failures: Failures::default(),

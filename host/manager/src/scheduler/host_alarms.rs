@@ -185,3 +185,10 @@ fn unplanned(view: &HostsView, wall: Timestamp) -> Option<String> {
         last.detail, last.reason
     ))
 }
+
+/// Raises `volatile-receiver` once another queue manager depends on a volatile host.
+pub(super) fn check_volatile_alarm(cx: &mut Context, now: Timestamp) {
+    if let Some(detail) = cx.shared.volatility.alarm() {
+        cx.set_alarm(Subject::Host, Alarm::VolatileReceiver, Some(detail), now);
+    }
+}

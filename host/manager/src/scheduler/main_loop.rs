@@ -23,6 +23,7 @@ use super::due::DueMessages;
 use super::expired_state::ExpiredState;
 use super::homes::HomeTable;
 use super::homes::strays::relay_strays;
+use super::host_alarms::check_volatile_alarm;
 use super::machines::Machines;
 use super::notes::Notes;
 use super::progress_alarms::Stalls;
@@ -163,6 +164,7 @@ impl Manager {
         super::rollouts::check_rollouts(cx, now);
         self.suspects.limit_turn(&self.shared, now);
         check_clock_alarm(cx, now);
+        check_volatile_alarm(cx, now);
         check_damage_alarm(cx, now);
         self.store_state.check_stall_alarm(cx, now);
         check_share_alarms(cx, now);

@@ -56,6 +56,7 @@ impl Addressee {
     #[inline]
     pub(crate) fn identify_store(self, service: &Service, response: &mut Response) {
         if self == Self::This && response.status().is_success() {
+            service.note_forwarded_request();
             let id = HeaderValue::from(service.store_origin());
             response.headers_mut().insert(STORE, id);
         }

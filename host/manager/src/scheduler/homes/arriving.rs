@@ -61,6 +61,9 @@ fn may_not_return(queue: &QueueName) -> String {
     )
 }
 
+/// Why a volatile host refuses a queue from a durable one.
+const VOLATILE: &str = "a restart would lose the messages (start that host without --volatile)";
+
 /// Returns the error text for a move whose two ends disagree about its progress.
 fn out_of_step(queue: &QueueName, mine: &Move, theirs: &Move) -> String {
     format!(
@@ -96,6 +99,7 @@ impl HomeTable {
         let mut unmet = needs.unmet(from, &entry.attributes, catalog.handler_of(entry).is_some());
         let is_moving = row.current.is_some();
         let is_busy = catalog.shared.homes.moves.read().len() >= MAX_MOVES;
+        let is_volatile = catalog.shared.volatility.is_volatile;
         // A declared queue can move only if it has no arguments, so it has no priorities.
         let needs_fifo = needs.precautions.as_ref().is_some_and(|it| it.is_declared);
         for (lacks, cure) in [
@@ -119,10 +123,7 @@ impl HomeTable {
                  priority, but the source queue was declared without priorities. To keep the \
                  order, set delivery=fifo at the destination",
             ),
-            (
-                needs.is_durable && catalog.shared.is_volatile,
-                "a restart would lose the messages (start that host without --volatile)",
-            ),
+            (needs.is_durable && is_volatile, VOLATILE),
             (
                 catalog.host.store_stopped,
                 "the store is not accepting writes (that host's log gives the cause)",

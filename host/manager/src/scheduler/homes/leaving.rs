@@ -228,7 +228,7 @@ fn needs_of(
         max_message_length: entry.attributes.max_message_length,
         is_served: handler.is_some(),
         takes_puts: entry.attributes.put,
-        is_durable: !catalog.shared.is_volatile,
+        is_durable: !catalog.shared.volatility.is_volatile,
         precautions: Some(precautions_of(catalog, targets, entry, order)?),
     })
 }

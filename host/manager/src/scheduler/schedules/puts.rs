@@ -7,14 +7,14 @@ use oncue_core::definition::{Change, Origin};
 use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
-use oncue_core::schedule::{IN_TIME, Missed, Overlap, Position, Schedule};
+use oncue_core::schedule::{DueTime, IN_TIME, Missed, Overlap, Position, Schedule};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Put, RecordKind, Unit};
 use oncue_store::Browse;
 
-use super::Schedules;
 use super::message::{PUT_BY, scheduled_put};
 use super::stored::{last_run_row, row_name};
+use super::{ScheduleEntry, Schedules};
 use crate::contract::plugin::PluginState;
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
@@ -276,6 +276,19 @@ impl Schedules {
                      putting the scheduled message anyway");
             }
         }
+        self.put_action(catalog, entry, schedule, known, due)
+    }
+
+    /// Builds the put for the run `due`, or explains why the queue refuses it.
+    fn put_action(
+        &self,
+        catalog: &Catalog,
+        entry: &QueueEntry,
+        schedule: &Schedule,
+        known: &ScheduleEntry,
+        due: DueTime,
+    ) -> ScheduleAction {
+        let queue = &entry.name;
         if !entry.attributes.put {
             return ScheduleAction::Refused(format!(
                 "queue \"{queue}\": put is disabled, so the put scheduled for {time} cannot be \
