@@ -32,3 +32,36 @@ async fn a_queue_that_is_being_declared_cannot_be_restricted() {
         guarded.call(&admin, "DELETE", path).await.is(204);
     }
 }
+
+/// Polls `future` once, and returns whether it is still pending.
+async fn is_pending(future: &mut (impl Future + Unpin)) -> bool {
+    tokio::select! {
+        biased;
+        _ = future => false,
+        () = std::future::ready(()) => true,
+    }
+}
+
+#[tokio::test]
+async fn a_change_that_waited_for_another_fails_if_its_token_was_revoked_meanwhile() {
+    let tokens = [("team", Role::Application, definer(&[], &[]))];
+    let (guarded, admin, made) = Guarded::with(&tokens).await;
+    let define = |path| Box::pin(guarded.json(&made[0], "PUT", path, json!({})));
+    // A request that is not polled keeps the lock.
+    let mut first = define("/v1/queues/first");
+    while !is_pending(&mut first).await {
+        first = define("/v1/queues/first");
+    }
+    let mut second = define("/v1/queues/second");
+    assert!(is_pending(&mut second).await);
+    guarded
+        .call(&admin, "DELETE", "/v1/tokens/team")
+        .await
+        .is(204);
+    drop(first);
+    second.await.is(401);
+    guarded
+        .call(&admin, "GET", "/v1/queues/second")
+        .await
+        .is(404);
+}
