@@ -1,6 +1,7 @@
 //! Concurrent requests of a restricted token achieve nothing that is refused in sequence.
 
 use oncue_access::identity::{Grants, Role};
+use oncue_access::tokens::{self, Tokens};
 use serde_json::json;
 
 use crate::diversion::{SETS, definer};
@@ -54,10 +55,8 @@ async fn a_change_that_waited_for_another_fails_if_its_token_was_revoked_meanwhi
     }
     let mut second = define("/v1/queues/second");
     assert!(is_pending(&mut second).await);
-    guarded
-        .call(&admin, "DELETE", "/v1/tokens/team")
-        .await
-        .is(204);
+    tokens::revoke(&Tokens::path(guarded.folder.path()), "team").expect("revoked");
+    guarded.call(&made[0], "GET", "/v1/queues").await.is(401);
     drop(first);
     second.await.is(401);
     guarded

@@ -321,8 +321,8 @@ impl Deletion {
         if stalled >= CLIENT_TIMEOUT {
             let text = format!(
                 "queue \"{queue}\" will be deleted once its messages are released. A task is using \
-                 them, their database commit is in doubt, their dead-letter destination is \
-                 moving, or the store has no room to save them. The deletion \
+                 them, they expired under a lease, their database commit is in doubt, their \
+                 dead-letter destination is moving, or the store has no room. The deletion \
                  continues in the background",
                 queue = self.queue.name
             );
@@ -378,10 +378,8 @@ impl Deletion {
         self.cursor = page.next;
         for browsed in page.messages {
             let id = browsed.message.header.id;
-            // A leased message does not expire, so waiting for it could take hours.
-            let is_leased = matches!(browsed.state, MessageState::Leased(_));
             if browsed.state != MessageState::InUnit
-                && (is_leased || !shared.is_overdue(&self.queue, &browsed.message))
+                && !shared.is_overdue(&self.queue, &browsed.message)
                 && shared.store.take_any(owner, queue, id)?.is_some()
             {
                 self.has_persistent |= browsed.message.header.persistent;

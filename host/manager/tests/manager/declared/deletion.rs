@@ -4,7 +4,7 @@ use oncue_core::code::Code;
 use oncue_manager::contract::declared::{Connection, DeleteIf, Deleted};
 use oncue_manager::contract::port::PutOptions;
 
-use super::{TO_DEFAULT, dead_letters_to, declare, delete};
+use super::{declare, delete};
 use crate::rig::Rig;
 use crate::subscriptions::open;
 use crate::trigger_types::outside_get;
@@ -71,20 +71,4 @@ fn a_deletion_counts_every_message_that_it_destroys() {
         let (ready, destroyed) = (1, 3);
         assert_eq!(deleted.unwrap(), Deleted { ready, destroyed });
     }
-}
-
-#[test]
-fn an_expired_message_under_a_lease_does_not_stall_a_deletion() {
-    let mut rig = Rig::new();
-    declare(&mut rig, "q", &[TO_DEFAULT, dead_letters_to("other")]);
-    let expiring = PutOptions {
-        expiry: Some(500),
-        ..PutOptions::default()
-    };
-    rig.put_with("q", "leased", expiring);
-    let handle = rig.handle.clone();
-    let leased = rig.ask(handle.leases().get(outside_get("q")));
-    assert_eq!(leased.unwrap().len(), 1);
-    rig.advance(1_000);
-    assert!(delete(&mut rig, "q", DeleteIf::default()).is_ok());
 }
