@@ -42,18 +42,22 @@ impl PluginEntry {
         (self.wanted.as_ref()).is_some_and(|wanted| wanted.manifest_text.is_some())
     }
 
-    /// Returns whether the effective manifest can apply before the component has loaded. That is
-    /// true of a manifest file, which applies to every version, and of the version that served
-    /// last. Any other file may be an incomplete copy.
+    /// Returns whether the effective manifest can apply before the component has loaded.
+    ///
+    /// That is true of the version that served last, and of a manifest file, which applies to every
+    /// version. It is not true if the component has changed too, because the host returns to the
+    /// last version's manifest if the new component fails to load.
     fn has_reliable_manifest(&self, plugin: &PluginName) -> bool {
         let wanted = self.wanted.as_ref();
         let text = wanted.and_then(|wanted| wanted.manifest_text.as_deref());
-        if text.is_some_and(|text| !text.trim().is_empty()) {
-            return true;
-        }
         let pin = self.record.pin.as_ref();
         let mut versions = self.record.versions.iter();
         let last = versions.find(|kept| pin.is_none_or(|pin| pin.component == kept.component));
+        if text.is_some_and(|text| !text.trim().is_empty()) {
+            return last.zip(self.key(plugin)).is_none_or(|(last, key)| {
+                last.component == key.component || last.manifest.as_deref() == text
+            });
+        }
         last.zip(self.key(plugin)).is_some_and(|(last, key)| {
             last.component == key.component && last.manifest.as_deref() == text
         })

@@ -86,3 +86,12 @@ fn an_older_version_does_not_replace_a_pinned_version_that_is_lost() {
     host.check("p", "quarantined");
     assert_eq!(host.published[&name("p")].definitions, None);
 }
+
+#[test]
+fn a_manifest_file_that_changed_with_a_refused_component_never_applies() {
+    let mut host = restarted(deployed(&[ONE]).records);
+    host.files(&[("p.toml", "[queue.other]\n"), ("p.wasm", "bad half")]);
+    assert_eq!(host.redefinitions, 0);
+    host.work(&["bad half"]);
+    assert_eq!(host.queues("p"), ["first"]);
+}
