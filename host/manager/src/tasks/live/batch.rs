@@ -13,6 +13,7 @@ use super::failures::keep_failure;
 use super::session::LiveSession;
 use super::shared_limits::{is_batch_full, limit_used_by_earlier_calls};
 use crate::contract::task::{CallReport, Delivered};
+use crate::queues::Phase;
 use crate::tasks::handler::Handler;
 use crate::tasks::open_unit::Savepoint;
 use crate::tasks::progress::{detail, is_guest_fault};
@@ -42,7 +43,8 @@ pub(super) async fn call_all<H: Handler>(
         if index > 0 {
             // A task is asked to end when its process definition changes. The remaining messages
             // must not run with grants that may have been revoked.
-            let is_ending = session.signals.stop_at_boundary.load(Ordering::SeqCst);
+            let is_ending = session.signals.stop_at_boundary.load(Ordering::SeqCst)
+                || session.shared.phase() != Phase::Running;
             if is_ending
                 || is_batch_full(session, index)
                 || session.needs_own_transactions()
