@@ -53,11 +53,14 @@ impl PublishCounts {
         entry.or_insert_with(|| Arc::downgrade(queue));
     }
 
-    /// Returns whether the tracked destination `queue` has been deleted, even if it has since been
-    /// recreated. Returns `false` for a queue that is not tracked.
+    /// Returns whether the tracked destination `queue` is being deleted or has been, even if it has
+    /// since been recreated. Returns `false` for a queue that is not tracked.
     pub(super) fn was_deleted(&self, queue: &QueueName) -> bool {
         let noted = self.destinations.get(queue);
-        noted.is_some_and(|it| it.upgrade().is_none_or(|state| state.is_gone()))
+        noted.is_some_and(|it| {
+            it.upgrade()
+                .is_none_or(|it| it.is_gone() || it.is_deleting())
+        })
     }
 
     /// Adds the counts to the manager's statistics, and raises alarms for messages that were

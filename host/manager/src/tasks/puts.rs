@@ -84,9 +84,13 @@ impl Task {
         if !granted {
             return Err(self.not_granted("put", queue));
         }
-        self.shared
-            .route(queue)
-            .map_err(|error| PortError::UnknownQueue(error.message))
+        match self.shared.route(queue) {
+            Ok(route) if !route.queue.is_deleting() => Ok(route),
+            Ok(_) => Err(PortError::UnknownQueue(
+                ApiError::unknown_queue(queue).message,
+            )),
+            Err(error) => Err(PortError::UnknownQueue(error.message)),
+        }
     }
 
     /// Returns the headers of the messages that the current handler call has received: its input
@@ -432,6 +436,7 @@ pub(crate) fn check_accepts(
 fn beyond_limit(error: ApiError) -> PortError {
     match error.code {
         Code::TooLarge => PortError::TooLarge(error.message),
+        Code::UnknownQueue => PortError::UnknownQueue(error.message),
         _ => PortError::Full(error.message),
     }
 }

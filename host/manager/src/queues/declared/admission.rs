@@ -178,7 +178,8 @@ impl ManagerState {
     /// time.
     ///
     /// # Errors
-    /// `queue-full`, or `too-large` if the message would not fit even into the empty queue.
+    /// `unknown-queue` if the queue is being deleted, `queue-full`, or `too-large` if the message
+    /// would not fit even into the empty queue.
     #[cold]
     pub(crate) fn admit_unreserved(
         &self,
@@ -187,6 +188,9 @@ impl ManagerState {
         put: &mut Put,
         earlier: &[Put],
     ) -> Result<(), ApiError> {
+        if queue.is_deleting() {
+            return Err(ApiError::unknown_queue(&queue.name));
+        }
         // `arrival` must be exact because, with a later time, an expiry that the queue set would be
         // mistaken for one that the sender chose.
         // A failed message must reach its backout queue, and stay there.

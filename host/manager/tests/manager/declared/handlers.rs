@@ -433,3 +433,22 @@ fn an_edited_copy_keeps_its_route_only_on_the_way_to_a_retry_queue() {
         assert_eq!(copy.map(|it| it.message.header.amqp), stored);
     }
 }
+
+#[test]
+fn a_queue_that_is_being_deleted_takes_no_message_from_a_handler() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[]);
+    rig.trigger_plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+    rig.put("in", "x");
+    let task = rig.task_of("in");
+    rig.got(&task);
+    let put = || task.put(request("q", "result", PutOptions::default()));
+    put().unwrap();
+    let (handle, queue, by) = (rig.handle.clone(), name("q"), Connection::default());
+    let mut deletion = Box::pin(handle.declared().delete(&queue, DeleteIf::default(), &by));
+    // The scheduler takes no turn, so the queue is hidden but still exists.
+    assert!(rig.poll(&mut deletion).is_none());
+    assert!(matches!(put(), Err(PortError::UnknownQueue(_))));
+    assert!(rig.drive(task.commit()).is_err());
+    assert_eq!(rig.depth("in"), 1);
+}
