@@ -43,6 +43,10 @@ pub(crate) struct CallReads {
     pub(crate) listed_keys: bool,
     /// Whether the handler browsed a queue or read a queue's depth.
     pub(crate) browsed: bool,
+    /// The number of puts that earlier calls have added to the unit of work.
+    pub(crate) earlier_puts: usize,
+    /// Whether the call was cancelled, because its batch would have changed its result.
+    pub(crate) must_run_alone: bool,
     bytes: usize,
     /// Whether earlier handler calls in the same unit of work have written key-value state.
     is_later: bool,

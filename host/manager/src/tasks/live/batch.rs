@@ -131,6 +131,10 @@ async fn call_one<H: Handler>(
         }
         return Ok(Settled::Succeeded);
     }
+    if session.must_run_alone() {
+        drop(undo_call(session, &savepoint, &report));
+        return Ok(Settled::Trapped);
+    }
     let used_up = limit_used_by_earlier_calls(session, index, &report);
     // The failure counts only if the earlier units and the message itself become durable.
     session.pipeline.flush(session).await?;

@@ -14,6 +14,7 @@ pub(crate) fn begin_call(session: &LiveSession, unit: &mut OpenUnit, delivered: 
     unit.input = Some(header.id);
     unit.requests = 0;
     unit.call_reads = CallReads::new(!unit.writes.is_empty());
+    unit.call_reads.earlier_puts = unit.puts.len();
     session.recorder.lock().restart();
     unit.trace = session.traces.of(&session.shared, &session.spec, delivered);
 }

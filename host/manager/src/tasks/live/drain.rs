@@ -106,7 +106,7 @@ impl<'a, H: Handler> Drain<'a, H> {
         let one_by_one = self.single || self.serial || conflicts > 0;
         let is_limited = session.queue_state.is_limited() || session.needs_own_transactions();
         let batch = match session.spec.attributes.batch as usize {
-            batch @ 2.. if !(one_by_one || is_limited || session.reads_own_queue()) => batch,
+            batch @ 2.. if !(one_by_one || is_limited || session.is_unbatched()) => batch,
             _ => 1,
         };
         match self.fetch(batch, one_by_one).await {

@@ -69,6 +69,9 @@ impl Rollout {
                 session.progress.lock().remark(header.id, remark);
                 return Ok(report);
             }
+            if session.must_run_alone() {
+                return Ok(report);
+            }
             session.pipeline.flush(session).await?;
             session.pipeline.wait_for_inputs(session).await?;
             if let Some(excuse_after_lapse) = session.excuse_after_lapse(&report) {
