@@ -2,6 +2,7 @@
 //! share.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use oncue_core::message::MessageId;
 use oncue_core::outcome::Outcome;
@@ -55,6 +56,8 @@ pub(crate) struct RolloutState {
     /// The messages on which the new version has failed, and that the current version has yet to
     /// commit, each with the kind of failure. Their next delivery goes to the current version.
     pub(crate) refused: BTreeMap<MessageId, Outcome>,
+    /// Each running call of the current version after a failure of the new one holds a clone.
+    pub(crate) fallbacks: Arc<()>,
 }
 
 impl RolloutState {
@@ -130,9 +133,29 @@ impl RolloutState {
             return Verdict::TakeBack(reason.clone());
         }
         let verdict = self.tally.verdict(&self.policy);
+        if matches!(verdict, Verdict::Promote) && Arc::strong_count(&self.fallbacks) > 1 {
+            let what = "the current version to finish a message on which the new version failed";
+            return Verdict::Wait(what.to_owned());
+        }
         if let Verdict::TakeBack(reason) = &verdict {
             self.taken_back = Some(reason.clone());
         }
         verdict
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_promotion_waits_for_a_fallback_call() {
+        let mut state = RolloutState::default();
+        (state.policy.share, state.policy.messages) = (100, 0);
+        state.policy.time = Some(0);
+        let call = Arc::clone(&state.fallbacks);
+        assert!(matches!(state.judge(), Verdict::Wait(_)));
+        drop(call);
+        assert!(matches!(state.judge(), Verdict::Promote));
     }
 }

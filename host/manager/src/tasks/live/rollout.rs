@@ -94,6 +94,7 @@ impl Rollout {
             self.undo(session, delivered, savepoint, &report);
             failure = Some(outcome);
         }
+        let _fallback = failure.map(|_| Arc::clone(&self.status.lock().fallbacks));
         handler.choose(Side::Current);
         session.has_request_conflict.store(false, Ordering::Relaxed);
         let (report, micros) = timed_call(session, handler, delivered).await;
