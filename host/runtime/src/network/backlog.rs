@@ -23,6 +23,8 @@ struct State {
     /// Whether data was written but not yet passed to the operating system.
     is_unflushed: bool,
     is_refused: bool,
+    /// The number of bytes written for the current request.
+    written: usize,
     /// The task that has not been told of the end of the input.
     reader: Option<Waker>,
 }
@@ -80,9 +82,19 @@ impl Backlog {
         TrackedBody(body, self.clone()).boxed_unsync()
     }
 
-    /// Sets whether the server has refused the request, and so does not want the rest of it.
-    pub(crate) fn set_refused(&self, is_refused: bool) {
-        self.update(|state| state.is_refused = is_refused);
+    /// Forgets the previous request.
+    pub(crate) fn begin(&self) {
+        self.update(|state| (state.is_refused, state.written) = (false, 0));
+    }
+
+    /// Records that the server has refused the request, and so does not want the rest of it.
+    pub(crate) fn refuse(&self) {
+        self.update(|state| state.is_refused = true);
+    }
+
+    /// Returns the number of bytes written for the current request.
+    pub(crate) fn written(&self) -> usize {
+        self.0.lock().written
     }
 
     fn update(&self, change: impl FnOnce(&mut State)) {
@@ -134,7 +146,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tracked<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.1.update(|state| state.is_unflushed = true);
-        Pin::new(&mut self.0).poll_write_vectored(context, slices)
+        let written = ready!(Pin::new(&mut self.0).poll_write_vectored(context, slices))?;
+        self.1.update(|state| state.written += written);
+        Poll::Ready(Ok(written))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -36,8 +36,8 @@ impl Lingering {
         while let count @ 1.. = self.count() {
             if began.elapsed() >= STOP_TIME {
                 return tracing::warn!(
-                    "the stop closed {count} of the handlers' connections before all their data \
-                     was sent"
+                    "the stop closed {count} of the handlers' connections, whose data may not \
+                     have arrived"
                 );
             }
             std::thread::sleep(POLL);

@@ -85,6 +85,8 @@ pub struct Network {
     pub(crate) proxies: Arc<Proxies>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) sockets: Arc<SocketQuota>,
+    /// The sockets that handlers have closed, and that wait for their servers to close too.
+    pub(crate) closing_sockets: Arc<SocketQuota>,
     pub(crate) lingering: Lingering,
     /// Whether sockets are refused even to handlers that have permission to use them.
     pub(crate) forbids_sockets: bool,

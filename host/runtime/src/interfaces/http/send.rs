@@ -32,6 +32,11 @@ use crate::network::pool::{self, Key, Pool};
 /// A connection that is still busy after this time is closed.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 
+/// The size above which a request may still be in the socket's buffer when its response begins, in
+/// bytes. The response to such a request is read to its end, because a close could reset the
+/// connection and discard that buffer.
+const LARGE_REQUEST: usize = 32 << 10;
+
 /// The client that sends the outgoing HTTP requests of one WebAssembly instance.
 pub(super) struct Client {
     pub(super) network: Network,
@@ -61,7 +66,9 @@ impl Client {
         });
         let (connection, mut response) = self.exchange(&route, request, times).await?;
         let is_accepted = response.status().is_success();
-        connection.backlog.set_refused(!is_accepted);
+        if !is_accepted {
+            connection.backlog.refuse();
+        }
         let has_body = !response.body().is_end_stream();
         if has_body {
             check_transfer_coding(response.headers())?;
@@ -77,7 +84,8 @@ impl Client {
         };
         // The driver is dropped with the response, which closes this channel.
         let (mut in_use, dropped) = oneshot::channel();
-        tokio::spawn(busy.release(self.network.pool, dropped));
+        let (return_body, unread) = oneshot::channel();
+        tokio::spawn(busy.release(self.network.pool, dropped, unread));
         let driver = async move {
             in_use.closed().await;
             Ok(())
@@ -86,7 +94,11 @@ impl Client {
         let response = response.map(|body| {
             let over = || Error::HttpResponseBodySize(Some(MAX_BODY));
             let timer = Box::pin(sleep(pause));
-            let body = TimedBody { body, pause, timer };
+            let body = TimedBody {
+                body: Some((body, return_body)),
+                pause,
+                timer,
+            };
             Bounded::new(body.boxed_unsync(), MAX_BODY, over).boxed_unsync()
         });
         Ok((response, Box::new(driver)))
@@ -108,7 +120,7 @@ impl Client {
                 Some(connection) => connection,
                 None => route.connect(&self.network, connect).await?,
             };
-            connection.backlog.set_refused(false);
+            connection.backlog.begin();
             let tracked = request.map(|body| connection.backlog.track(body));
             let sending = connection.sender.try_send_request(tracked);
             let sent = timeout(first_byte, sending).await;
@@ -200,10 +212,24 @@ impl Busy {
     ///
     /// If the connection is still busy `SETTLE_TIME` after the handler drops the response, closes
     /// it instead. `dropped` signals that drop. In both cases, an accepted request is first sent to
-    /// its end, because a server can respond before it has read the body.
-    async fn release(mut self, pool: Arc<Pool>, dropped: oneshot::Receiver<()>) {
+    /// its end, because a server can respond before it has read the body. `unread` delivers the
+    /// rest of a dropped response.
+    async fn release(
+        mut self,
+        pool: Arc<Pool>,
+        dropped: oneshot::Receiver<()>,
+        unread: oneshot::Receiver<Incoming>,
+    ) {
+        let (is_accepted, backlog) = (self.accepted.is_some(), self.connection.backlog.clone());
         let abandoned = async {
             let _ = dropped.await;
+            if let Ok(Ok(mut body)) = timeout(SETTLE_TIME, unread).await
+                && is_accepted
+                && backlog.written() > LARGE_REQUEST
+            {
+                let discard = async { while let Some(Ok(_)) = body.frame().await {} };
+                let _ = timeout(LINGER_TIME, discard).await;
+            }
             sleep(SETTLE_TIME).await;
         };
         let is_idle = tokio::select! {
@@ -229,9 +255,19 @@ impl Busy {
 
 /// A response body that fails if the server sends nothing for `pause`.
 struct TimedBody {
-    body: Incoming,
+    /// The body, and the channel that returns it to its connection when this value is dropped.
+    body: Option<(Incoming, oneshot::Sender<Incoming>)>,
     pause: Duration,
     timer: Pin<Box<Sleep>>,
+}
+
+impl Drop for TimedBody {
+    fn drop(&mut self) {
+        if let Some((body, connection)) = self.body.take() {
+            // The connection may have been released already.
+            let _ = connection.send(body);
+        }
+    }
 }
 
 impl Body for TimedBody {
@@ -243,7 +279,10 @@ impl Body for TimedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>>>> {
         let this = self.get_mut();
-        let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
+        let Some((body, _)) = &mut this.body else {
+            return Poll::Ready(None);
+        };
+        let Poll::Ready(frame) = Pin::new(body).poll_frame(context) else {
             ready!(this.timer.as_mut().poll(context));
             return Poll::Ready(Some(Err(Error::ConnectionReadTimeout)));
         };
@@ -252,11 +291,11 @@ impl Body for TimedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        (self.body.as_ref()).is_none_or(|(body, _)| body.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        (self.body.as_ref()).map_or_else(SizeHint::new, |(body, _)| body.size_hint())
     }
 }
 
@@ -321,7 +360,7 @@ mod tests {
                 accepted: Some(Network::default().lingering.enter()),
                 _permits: [(); 3].map(|()| permit().expect("free")),
             };
-            tokio::spawn(busy.release(Arc::default(), oneshot::channel().1));
+            tokio::spawn(busy.release(Arc::default(), oneshot::channel().1, oneshot::channel().1));
             sleep(SETTLE_TIME * 3).await;
             let mut received = Vec::new();
             server.read_to_end(&mut received).await.expect("readable");

@@ -290,8 +290,9 @@ fn finish_connect(guest: &mut Guest, socket: Socket) -> Returned<Streams> {
         let token = Arc::new(());
         let connections = &mut guest.sockets.get_or_insert_default().connections;
         connections.push((Some(index), Arc::downgrade(&token)));
-        if let Some(network) = guest.http.network() {
-            graceful_close::wrap(guest.table.get_mut(input)?, &network.lingering);
+        if let (Some(network), Some(session)) = (guest.http.network(), &guest.session) {
+            let process = &session.spec().process;
+            graceful_close::wrap(guest.table.get_mut(input)?, network, process);
         }
         metered::limit_input(guest.table.get_mut(input)?, Arc::clone(&token));
         metered::limit_output(guest.table.get_mut(output)?, token);
