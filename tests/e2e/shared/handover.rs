@@ -205,7 +205,7 @@ fn a_handover_is_refused_with_its_reason_when_nobody_can_take_over() {
 fn a_drained_host_hands_over_and_owns_again_only_when_no_other_can() {
     let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &LONG_LEASE);
-    says(&a, "drain a", 0, "can be switched off");
+    says(&a, "drain a", 0, "can be stopped");
     assert!(is_owner(&b));
     says(&a, "workers", 0, "host a is drained");
     until("the drain in the list of hosts", || {

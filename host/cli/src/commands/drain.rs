@@ -38,7 +38,7 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
         HOST => "the host is drained and no longer runs tasks; clients can still put and get \
             messages"
             .to_owned(),
-        _ => format!("\"{name}\" is drained and can be switched off"),
+        _ => format!("\"{name}\" is drained and can be stopped"),
     };
     done(context, &answer, &sentence)
 }
