@@ -56,14 +56,14 @@ impl Drop for GracefulInput {
     fn drop(&mut self) {
         let mut reserved = Reservation::new(Arc::clone(&self.quota), self.process.clone());
         if !reserved.cover(1) {
-            return warn_of_doubt(&self.process);
+            return warn_of_doubt(&self.lingering, &self.process);
         }
         let stream = std::mem::replace(&mut self.stream, Box::new(ClosedInputStream));
-        let guard = self.lingering.enter();
+        let (guard, lingering) = (self.lingering.enter(), self.lingering.clone());
         let close = async move {
             let _guard = guard;
             if timeout(LINGER_TIME, discard(stream)).await != Ok(true) {
-                warn_of_doubt(reserved.process());
+                warn_of_doubt(&lingering, reserved.process());
             }
         };
         drop(with_ambient_tokio_runtime(|| tokio::spawn(close)));
@@ -82,7 +82,10 @@ async fn discard(mut stream: DynInputStream) -> bool {
     false
 }
 
-fn warn_of_doubt(process: &ProcessName) {
+fn warn_of_doubt(lingering: &Lingering, process: &ProcessName) {
+    if !lingering.may_warn(process) {
+        return;
+    }
     tracing::warn!(
         %process,
         "a handler closed a socket, but the server did not close its end in an orderly way. Data \
