@@ -3,6 +3,7 @@
 use oncue_access::identity::{Grants, Role};
 use serde_json::json;
 
+use crate::diversion::{SETS, definer, start, to_queue};
 use crate::guarded::{Guarded, patterns};
 
 type Grant = fn(&mut Grants);
@@ -52,4 +53,13 @@ async fn a_backout_queue_gives_a_worker_or_binder_no_new_messages() {
         ("worker-of-both", |it| it.work = patterns(&["a", "b"]), 200),
     ];
     assert_statuses(&["b"], &cases).await;
+}
+
+#[tokio::test]
+async fn a_dead_letter_key_that_names_no_queue_counts_as_the_dead_letter_queue() {
+    let grants = [&["oncue.dead-letter"][..], &["b"], &[]].map(|browse| definer(browse, &[]));
+    let (guarded, made) = start(json!({}), grants).await;
+    let set = || json!({"declared": {"cards": to_queue("")}});
+    guarded.json(&made[0], "POST", SETS, set()).await.is(403);
+    guarded.json(&made[1], "POST", SETS, set()).await.is(200);
 }

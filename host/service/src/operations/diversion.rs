@@ -99,11 +99,13 @@ impl Session {
         let could_read = match (arguments.dead_letter_exchange.as_deref(), key) {
             (None, _) => false,
             // `QUEUE@MANAGER` is also read as `QUEUE` if that manager is this one or its home.
-            (Some(""), Some(key)) => QueueName::from_amqp_address(key).is_some_and(|to| {
-                [to.local(), to]
+            (Some(""), Some(key)) => match QueueName::from_amqp_address(key) {
+                Some(to) => [to.local(), to]
                     .iter()
-                    .any(|to| self.could_read_at(queue, to))
-            }),
+                    .any(|to| self.could_read_at(queue, to)),
+                // A dead letter without a destination can go to the dead-letter queue.
+                None => self.definitions().gains_from_fallback(queue),
+            },
             // Later bindings and routing keys decide which queues get the dead letters.
             (Some(_), _) => self.could_read_elsewhere(queue),
         };
