@@ -319,14 +319,20 @@ impl PluginEntry {
     }
 
     /// Clears `last_denial` and records `component` as the newest version in the plugin's history.
-    /// Leaves the history unchanged if the plugin is pinned to an older version.
+    ///
+    /// If the plugin is pinned to an older version, records only the manifest file with which that
+    /// version now runs. A start would otherwise fall back to an outdated manifest.
     fn remember(&mut self, component: Digest) {
         self.last_denial = None;
-        if self.is_pinned() {
-            return;
-        }
+        let is_pinned = self.is_pinned();
         let Some(wanted) = &self.wanted else { return };
-        put_first(&mut self.record, wanted, component);
+        if !is_pinned {
+            return put_first(&mut self.record, wanted, component);
+        }
+        let mut versions = self.record.versions.iter_mut();
+        if let Some(serving) = versions.find(|it| it.component == component) {
+            serving.manifest.clone_from(&wanted.manifest_text);
+        }
     }
 
     /// Records that the queue manager rejected `update`. Returns actions that log a warning and

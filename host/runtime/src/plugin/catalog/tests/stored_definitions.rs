@@ -95,3 +95,20 @@ fn a_manifest_file_that_changed_with_a_refused_component_never_applies() {
     host.work(&["bad half"]);
     assert_eq!(host.queues("p"), ["first"]);
 }
+
+#[test]
+fn a_start_falls_back_to_the_manifest_file_that_was_edited_after_a_rollback() {
+    let (mut old, edited) = (deployed(&[ONE, TWO]), "[queue.edited]\n");
+    let actions = old.catalog.rollback(&name("p"), 1);
+    old.perform(actions);
+    old.turn();
+    old.work(&[]);
+    old.files(&[("p.toml", edited)]);
+    old.work(&[]);
+    assert_eq!(old.queues("p"), ["edited"]);
+    let mut host = restarted(old.records);
+    host.files(&[("p.toml", edited), ("p.wasm", "bad half")]);
+    host.work(&["bad half"]);
+    host.check("p", &format!("quarantined {ONE}"));
+    assert_eq!(host.queues("p"), ["edited"]);
+}
