@@ -80,3 +80,21 @@ fn a_get_and_a_request_come_after_the_puts_of_earlier_calls() {
         assert_eq!((rig.depth("in"), rig.depth("parked")), (0, 0));
     }
 }
+
+#[test]
+fn a_request_comes_after_the_state_changes_of_earlier_calls() {
+    let mut rig = batching();
+    rig.put_all(vec![plain("in", "first"), plain("in", "second")])
+        .unwrap();
+    let (task, mut has_asked) = (rig.next_task(), false);
+    let called = rig.run_session(&task, |task, body| {
+        task.state_set("default", "balance", "0".into()).unwrap();
+        if body == "second" && !std::mem::replace(&mut has_asked, true) {
+            let error = at_once(task.request(plain("parked", body), 0)).unwrap_err();
+            return CallEnd::HostFailed(error.to_string());
+        }
+        CallEnd::Ok
+    });
+    assert_eq!(called, ["first", "second", "second"]);
+    assert_eq!(rig.depth("parked"), 0);
+}

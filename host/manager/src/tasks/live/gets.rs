@@ -305,6 +305,7 @@ impl LiveSession {
     pub(super) async fn depth_live(&self, queue: &QueueName) -> Result<u64, PortError> {
         self.probe(SessionCall::Depth(queue))?;
         let queue_state = self.may_count(queue)?;
+        self.check_read_in_batch(queue)?;
         self.pipeline.flush_for_guest(self).await?;
         self.unit.lock().call_reads.browsed = true;
         Ok(queue_state.depth())

@@ -146,7 +146,7 @@ impl LiveSession {
         self.pipeline.flush_for_guest(self).await?;
         // Routed again, because the queue may have been altered during the wait.
         let (route, target) = (self.may_put(&request.queue)?, request.queue.clone());
-        self.check_earlier_puts(&route.queue.name)?;
+        self.check_request_in_batch(&route.queue.name)?;
         let replies = QueueName::replies();
         let reply_state = self.shared.queue_state(&replies).ok_or_else(|| {
             PortError::UnknownQueue(format!(

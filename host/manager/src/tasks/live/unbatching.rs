@@ -16,7 +16,7 @@ impl LiveSession {
         unbatched.as_deref() == Some(self.spec.component.digest.as_str())
     }
 
-    /// Checks that the handler's batch hides nothing on `queue` from a get or a browse.
+    /// Checks that the handler's batch hides nothing on `queue` from a get, a browse or a count.
     ///
     /// # Errors
     /// Cancels the call otherwise, so that it is repeated alone.
@@ -33,11 +33,24 @@ impl LiveSession {
         self.check_earlier_puts(queue)
     }
 
-    /// Checks that no earlier call of the handler's batch has an uncommitted put to `queue`.
+    /// Checks that a request to `queue` overtakes no uncommitted work of the batch's earlier calls.
+    /// The responder may share the handler's state or database.
     ///
     /// # Errors
     /// Cancels the call otherwise, so that it is repeated alone.
-    pub(super) fn check_earlier_puts(&self, queue: &QueueName) -> Result<(), PortError> {
+    pub(super) fn check_request_in_batch(&self, queue: &QueueName) -> Result<(), PortError> {
+        let unit = self.unit.lock();
+        let first = unit.taken.first().map(|it| it.delivered.message.header.id);
+        let has_data = self.sql.is_some() || !(unit.reads.is_empty() && unit.writes.is_empty());
+        let may_overtake = self.may_batch() && first != unit.input && has_data;
+        drop(unit);
+        match may_overtake {
+            true => Err(self.unbatch()),
+            false => self.check_earlier_puts(queue),
+        }
+    }
+
+    fn check_earlier_puts(&self, queue: &QueueName) -> Result<(), PortError> {
         if !self.may_batch() {
             return Ok(());
         }
