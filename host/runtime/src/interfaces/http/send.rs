@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HeaderMap, PROXY_AUTHORIZATION, TRANSFER_ENCODING};
 use http::uri::PathAndQuery;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use oncue_core::names::ProcessName;
@@ -33,9 +33,12 @@ use crate::network::pool::{self, Key, Pool};
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 
 /// The size above which a request may still be in the socket's buffer when its response begins, in
-/// bytes. The response to such a request is read to its end, because a close could reset the
-/// connection and discard that buffer.
+/// bytes. The response to such a request is read for [`DISCARD_TIME`], because a close could reset
+/// the connection and discard that buffer.
 const LARGE_REQUEST: usize = 32 << 10;
+
+/// This is short, because dropping a streamed response is also how a handler cancels it.
+const DISCARD_TIME: Duration = Duration::from_secs(2);
 
 /// The client that sends the outgoing HTTP requests of one WebAssembly instance.
 pub(super) struct Client {
@@ -65,7 +68,8 @@ impl Client {
             Bounded::new(body, MAX_BODY, over).boxed_unsync()
         });
         let (connection, mut response) = self.exchange(&route, request, times).await?;
-        let is_accepted = response.status().is_success();
+        let status = response.status();
+        let is_accepted = status.is_success() || status == StatusCode::SEE_OTHER;
         if !is_accepted {
             connection.backlog.refuse();
         }
@@ -228,7 +232,7 @@ impl Busy {
                 && backlog.written() > LARGE_REQUEST
             {
                 let discard = async { while let Some(Ok(_)) = body.frame().await {} };
-                let _ = timeout(LINGER_TIME, discard).await;
+                let _ = timeout(DISCARD_TIME, discard).await;
             }
             sleep(SETTLE_TIME).await;
         };

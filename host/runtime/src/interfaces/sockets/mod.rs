@@ -19,7 +19,7 @@ use wasmtime_wasi::p2::bindings::sockets::ip_name_lookup::{
 use wasmtime_wasi::p2::bindings::sockets::network::{
     ErrorCode, IpAddress, IpAddressFamily, IpSocketAddress, Network as NetworkHandle,
 };
-use wasmtime_wasi::p2::bindings::sockets::tcp::HostTcpSocket;
+use wasmtime_wasi::p2::bindings::sockets::tcp::{HostTcpSocket, ShutdownType};
 use wasmtime_wasi::p2::bindings::sockets::tcp_create_socket;
 use wasmtime_wasi::p2::{
     DynInputStream, DynOutputStream, Pollable, SocketResult, TcpSocket, UdpSocket,
@@ -160,6 +160,18 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     tcp.func_wrap(
         "[method]tcp-socket.finish-connect",
         |mut store: GuestStore<'_>, (socket,): (Socket,)| finish_connect(store.data_mut(), socket),
+    )?;
+    tcp.func_wrap(
+        "[method]tcp-socket.shutdown",
+        |mut store: GuestStore<'_>, (socket, how): (Socket, ShutdownType)| match how {
+            // The input stays open, so that a close can still wait for the server.
+            ShutdownType::Receive => Ok((Ok(()),)),
+            ShutdownType::Send | ShutdownType::Both => returned(HostTcpSocket::shutdown(
+                &mut store.data_mut().sockets(),
+                socket,
+                ShutdownType::Send,
+            )),
+        },
     )?;
     let mut lookup = linker.instance("wasi:sockets/ip-name-lookup@0.2.12")?;
     lookup.func_wrap_async(
