@@ -44,9 +44,8 @@ impl PluginEntry {
 
     /// Returns whether the effective manifest can apply before the component has loaded.
     ///
-    /// That is true of the version that served last, and of a manifest file, which applies to every
-    /// version. It is not true if the component has changed too, because the host returns to the
-    /// last version's manifest if the new component fails to load.
+    /// That is true of the manifest that served last, and of a manifest file if no earlier version
+    /// is known. Any other manifest would be replaced again if the load fails.
     fn has_reliable_manifest(&self, plugin: &PluginName) -> bool {
         let wanted = self.wanted.as_ref();
         let text = wanted.and_then(|wanted| wanted.manifest_text.as_deref());
@@ -54,9 +53,7 @@ impl PluginEntry {
         let mut versions = self.record.versions.iter();
         let last = versions.find(|kept| pin.is_none_or(|pin| pin.component == kept.component));
         if text.is_some_and(|text| !text.trim().is_empty()) {
-            return last.zip(self.key(plugin)).is_none_or(|(last, key)| {
-                last.component == key.component || last.manifest.as_deref() == text
-            });
+            return last.is_none_or(|last| last.manifest.as_deref() == text);
         }
         last.zip(self.key(plugin)).is_some_and(|(last, key)| {
             last.component == key.component && last.manifest.as_deref() == text

@@ -112,3 +112,12 @@ fn a_start_falls_back_to_the_manifest_file_that_was_edited_after_a_rollback() {
     host.check("p", &format!("quarantined {ONE}"));
     assert_eq!(host.queues("p"), ["edited"]);
 }
+
+#[test]
+fn a_changed_manifest_file_applies_only_once_its_component_has_loaded() {
+    let mut host = restarted(deployed(&[ONE]).records);
+    host.files(&[("p.toml", "[queue.other]\n"), ("p.wasm", ONE)]);
+    assert_eq!(host.redefinitions, 0);
+    host.work(&[]);
+    assert_eq!(host.queues("p"), ["other"]);
+}
