@@ -109,6 +109,8 @@ pub struct ManagerState {
     /// The queue manager's name.
     pub name: String,
     pub(crate) volatility: volatility::Volatility,
+    /// For each process, the digest of its latest component whose results a batch would change.
+    pub(crate) unbatched: Mutex<HashMap<oncue_core::names::ProcessName, Box<str>>>,
     /// The scheduler's inbox.
     pub inbox: Arc<Inbox>,
     /// The most recent task records.
@@ -242,6 +244,7 @@ impl ManagerState {
             time: SteadyTime::default(),
             name: parts.name,
             volatility: volatility::Volatility::new(parts.is_volatile),
+            unbatched: Mutex::default(),
             inbox: Arc::new(Inbox::default()),
             records: Records::new(parts.record_bytes),
             failures: Failures::default(),

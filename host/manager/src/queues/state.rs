@@ -46,9 +46,6 @@ pub struct QueueState {
     /// Whether units of work are currently limited to one message. This mirrors `unit_limit`, so
     /// that it can be read without locking.
     limited: AtomicBool,
-    /// The digest of the latest component for which batching was turned off, because a batch would
-    /// change its results.
-    pub(crate) unbatched: Mutex<Option<Box<str>>>,
     /// The number of consecutive units of work that failed with a write conflict on key-value
     /// state. It is used only for handlers that get their own messages.
     pub conflicts: AtomicU32,
@@ -126,7 +123,6 @@ impl QueueState {
             last_input_closed: AtomicU64::new(0),
             arrivals: Notify::new(),
             unit_limit: Mutex::new(UnitLimit::default()),
-            unbatched: Mutex::new(None),
             limited: AtomicBool::new(false),
             conflicts: AtomicU32::new(0),
             clears: AtomicU16::new(0),

@@ -12,8 +12,8 @@ use crate::contract::port::PortError;
 impl LiveSession {
     /// Returns whether batching has been turned off for the task's component.
     pub(super) fn is_unbatched(&self) -> bool {
-        let unbatched = self.queue_state.unbatched.lock();
-        unbatched.as_deref() == Some(self.spec.component.digest.as_str())
+        let unbatched = self.shared.unbatched.lock();
+        (unbatched.get(&self.spec.process)).is_some_and(|it| **it == *self.spec.component.digest)
     }
 
     /// Checks that the handler's batch hides nothing on `queue` from a get, a browse or a count.
@@ -70,15 +70,9 @@ impl LiveSession {
 
     #[cold]
     fn unbatch(&self) -> PortError {
-        let digest = self.spec.component.digest.as_str();
-        if self
-            .queue_state
-            .unbatched
-            .lock()
-            .replace(digest.into())
-            .as_deref()
-            != Some(digest)
-        {
+        if !self.is_unbatched() {
+            let (process, digest) = (self.spec.process.clone(), &self.spec.component.digest);
+            (self.shared.unbatched.lock()).insert(process, digest.as_str().into());
             tracing::info!(queue = %self.spec.queue, process = %self.spec.process,
                 "batching is turned off, because the handler reads or sends requests to a queue \
                  that its batch also uses; set batch = 1 to avoid one repeated call at each start");
